@@ -17,11 +17,11 @@ use crate::harness::{DataDirectory, block_on, check_span, temporary_directory, w
 use crate::results;
 use clap::{Args, ValueEnum, value_parser};
 use cluster::{Cluster, Storage};
-use futures_util::future::try_join_all;
+use evenkeel_host::join;
+use evenkeel_model::cold::SortedSet;
 use meter::{Load, Meter};
 use probe::Probe;
 use report::{Metric, Report, Sample};
-use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -247,7 +247,7 @@ impl Plan<'_> {
         let directory = temporary_directory(self.data)?;
         eprintln!("starting {} in {}", program.display(), directory.path().display());
         let cluster = Cluster::start(program, storage, directory, probe)?;
-        for table in BTreeSet::from_iter(self.cases.iter().filter_map(|case| case.request.table())) {
+        for table in self.cases.iter().filter_map(|case| case.request.table()).collect::<SortedSet<_>>() {
             crate::harness::with_client(&cluster.table.config, async |client| {
                 table.create(client, cluster.plain_router.1).await
             })?;
@@ -302,9 +302,9 @@ impl Plan<'_> {
             .map(|side| self.start(&side.program, side.storage, None))
             .collect::<Result<Vec<_>, _>>()?;
         block_on(async {
-            let meters = try_join_all(clusters.iter().map(Meter::new)).await?;
+            let meters = join::try_all(clusters.iter().map(Meter::new)).await?;
             for (index, case) in self.cases.iter().enumerate() {
-                let mut workers = try_join_all(meters.iter().map(|meter| meter.connect(*case))).await?;
+                let mut workers = join::try_all(meters.iter().map(|meter| meter.connect(*case))).await?;
                 eprintln!("timing: {}, {} in flight", case.request, case.in_flight);
                 for round in 0..self.rounds as usize {
                     for side in (0..meters.len()).map(|turn| (round + turn) % meters.len()) {

@@ -11,13 +11,11 @@ use evenkeel_process::build::{IS_UNOPTIMISED, UNOPTIMISED};
 use serde::Serialize;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::LocalSet;
 
 const SECONDS_MAX: f64 = 3600.0;
 const ITEMS_MAX: u64 = 100_000_000;
@@ -106,11 +104,7 @@ pub fn with_cluster<T>(
 
 /// Runs `work` on a new runtime that can spawn local tasks.
 pub fn block_on<T>(work: impl Future<Output = Result<T, BenchError>>) -> Result<T, BenchError> {
-    let mut result = None;
-    // Erased, so that tokio's scheduler loop is compiled once.
-    let work: Pin<Box<dyn Future<Output = ()>>> = Box::pin(async { result = Some(work.await) });
-    load::runtime().phase("runtime")?.block_on(LocalSet::new().run_until(work));
-    result.expect("the work has ended")
+    evenkeel_tasks::block_on_local(&load::runtime().phase("runtime")?, work)
 }
 
 /// Runs `work`, but drops it on SIGINT or SIGTERM, which deletes its data.
@@ -204,11 +198,12 @@ pub fn write_report(file: Option<&Path>, report: &impl Serialize) -> Result<(), 
 
 /// A report as JSON. An unoptimised build adds `"unoptimised": true`.
 pub fn report_json(report: &impl Serialize) -> Result<String, BenchError> {
-    if IS_UNOPTIMISED && let Ok(serde_json::Value::Object(mut fields)) = serde_json::to_value(report) {
+    let json = serde_json::to_string_pretty(report).phase("report")?;
+    if IS_UNOPTIMISED && let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_str(&json) {
         fields.insert(UNOPTIMISED.to_owned(), true.into());
         return serde_json::to_string_pretty(&fields).phase("report");
     }
-    serde_json::to_string_pretty(report).phase("report")
+    Ok(json)
 }
 
 /// Writes the `--plot` file and prints its path.

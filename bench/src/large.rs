@@ -12,12 +12,12 @@ use crate::random::Random;
 use clap::{Args, value_parser};
 use cluster::{Cluster, MIB, Settings};
 use evenkeel_client_core::Client;
+use evenkeel_host::join;
 use evenkeel_load::Span;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::text::size::size;
-use futures_util::future::try_join_all;
 use report::{Counts, Outcome, Output, count};
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -139,7 +139,7 @@ impl Plan {
         Settings {
             wal_bytes: WAL_TO_MEMORY * self.memory_bytes,
             node: vec![format!("memory_bytes = {}", self.memory_bytes)],
-            storage: BTreeMap::new(),
+            storage: SortedMap::new(),
             timeout: default.timeout
                 + Duration::from_secs(self.shape.bytes() as u64 / REBUILD_BYTES_PER_SECOND_MIN),
             ..default
@@ -279,7 +279,7 @@ impl Plan {
                 .repeat(sleep, write)
                 .await
         };
-        try_join_all((0..IN_FLIGHT).map(writer)).await.map(drop)
+        join::try_all((0..IN_FLIGHT).map(writer)).await.map(drop)
     }
 }
 

@@ -9,10 +9,10 @@ use crate::error::BenchError;
 use crate::results::{self, Results, Setup, Summary};
 use clap::Args;
 use evenkeel_load::{Interval, Stage};
+use evenkeel_model::cold::SortedSet;
 use hdr::HdrLog;
 use lines::Lines;
 use live::Live;
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// Arguments that say what becomes of the results.
@@ -43,7 +43,7 @@ impl OutputArguments {
     pub fn check(&self) -> Result<(), BenchError> {
         let OutputArguments { json, html, plot, hdr, .. } = self;
         let files: Vec<&PathBuf> = [json, html, plot, hdr].into_iter().flatten().collect();
-        if files.iter().collect::<BTreeSet<_>>().len() < files.len() {
+        if files.iter().collect::<SortedSet<_>>().len() < files.len() {
             let reason = "each needs a file of its own".to_owned();
             return Err(BenchError::Argument { flag: "--json, --html, --plot, --hdr", reason });
         }

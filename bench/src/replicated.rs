@@ -24,6 +24,7 @@ use evenkeel_client_core::ClientConfig;
 use evenkeel_load::bursts::{BurstPhase, BurstReport};
 use evenkeel_load::exchange::{self, Load, System};
 use evenkeel_local::{LocalCluster, LocalConfig};
+use evenkeel_model::cold::SortedMap;
 use peers::Peers;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -223,7 +224,7 @@ fn measure(
     let mut peers = Peers::start(&arguments.peers, directory, &System::ALL);
     let seconds = arguments.seconds;
     let lasting = RunLength::Time(Duration::from_secs_f64(seconds));
-    let mut partitioned = std::collections::BTreeMap::new();
+    let mut partitioned = SortedMap::new();
     for (name, count) in PARTITIONED {
         partitioned.insert(count, Preloaded::create_as(&three.client_file(), name, Some(count))?);
     }

@@ -18,6 +18,7 @@ use crate::target::{
 use clap::Args;
 use evenkeel_load::{FaultKind, Faults, Interval, Plan, Workload};
 use evenkeel_model::Timestamp;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::text::date;
 use plan::LoadArguments;
 use std::collections::BTreeMap;
@@ -164,7 +165,7 @@ impl Subject {
         let connections = connections.iter().map(|number| ("connections", number.to_string()));
         let zone = zone.iter().map(|zone| ("zone", zone.clone()));
         let access: BTreeMap<String, String> =
-            connections.chain(zone).map(|(flag, value)| (flag.to_owned(), value)).collect();
+            connections.chain(zone).map(|(flag, value)| (flag.to_owned(), value)).collect_by_insert();
         Setup {
             target: self.address.to_string(),
             about: about(&self.address, &self.access),

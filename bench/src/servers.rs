@@ -5,6 +5,7 @@ mod nodes;
 pub use nodes::{Nodes, Settings as NodeSettings};
 
 use crate::error::{BenchError, InPhase};
+use evenkeel_model::cold::IndirectSort;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -49,7 +50,7 @@ impl Metrics {
             rest.rsplit(' ').next()?.parse().ok()
         };
         let mut samples: Vec<_> = self.0.lines().filter_map(|line| Some((line, sample(line)?))).collect();
-        samples.sort_by_key(|(line, _)| *line);
+        samples.sort_indirect_by_key(|(line, _)| *line);
         samples.into_iter().map(|(_, value)| value).collect()
     }
 

@@ -78,10 +78,13 @@ pub fn check_table(address: &Address, access: &AccessArguments, table: &str) -> 
     const PHASE: &str = "table";
     let runtime = load::runtime().phase(PHASE)?;
     let checked = match address.protocol {
-        Protocol::Quic => {
-            runtime.block_on(Native::new(address, access, RESPONSE_TIMEOUT)?.check_table(table))
+        Protocol::Quic => evenkeel_tasks::block_on(
+            &runtime,
+            Native::new(address, access, RESPONSE_TIMEOUT)?.check_table(table),
+        ),
+        Protocol::Http | Protocol::Https => {
+            evenkeel_tasks::block_on(&runtime, Http::new(address, access)?.check_table(table))
         }
-        Protocol::Http | Protocol::Https => runtime.block_on(Http::new(address, access)?.check_table(table)),
         // They have no tables, and a load writes only keys of the form PREFIX:DIGITS:DIGITS.
         Protocol::Redis | Protocol::Etcd => Ok(()),
     };
@@ -92,8 +95,10 @@ pub fn check_table(address: &Address, access: &AccessArguments, table: &str) -> 
 pub fn add_retained(address: &Address, access: &AccessArguments, since: SystemTime, slowest: &Slowest) {
     let Some(runtime) = load::runtime().ok().filter(|_| address.protocol == Protocol::Quic) else { return };
     let retained = async { Native::new(address, access, RESPONSE_TIMEOUT).ok()?.slowest_since(since).await };
-    for request in
-        runtime.block_on(async { timeout(RESPONSE_TIMEOUT, retained).await }).into_iter().flatten().flatten()
+    for request in evenkeel_tasks::block_on(&runtime, async { timeout(RESPONSE_TIMEOUT, retained).await })
+        .into_iter()
+        .flatten()
+        .flatten()
     {
         let record = evenkeel_client_core::SlowRecord::parse(&request.what);
         let describe =
@@ -112,7 +117,8 @@ pub fn about(address: &Address, access: &AccessArguments) -> Vec<String> {
             Protocol::Redis | Protocol::Etcd => Some(peer::about(address, access)),
         }
     };
-    let description = runtime.block_on(async { timeout(RESPONSE_TIMEOUT, description).await });
+    let description =
+        evenkeel_tasks::block_on(&runtime, async { timeout(RESPONSE_TIMEOUT, description).await });
     description.ok().flatten().unwrap_or_default()
 }
 
@@ -132,7 +138,7 @@ pub fn stop_on_signal() -> Result<Arc<AtomicBool>, BenchError> {
     let waiting = listen(Arc::clone(&stop), interrupt, terminate);
     // It ends with the process.
     let thread = thread::Builder::new().name("bench-signals".to_owned());
-    thread.spawn(move || runtime.block_on(waiting)).phase(PHASE)?;
+    thread.spawn(move || evenkeel_tasks::block_on(&runtime, waiting)).phase(PHASE)?;
     Ok(stop)
 }
 

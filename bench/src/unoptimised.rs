@@ -1,6 +1,7 @@
 //! Marks results that an unoptimised build took part in, because they say nothing about a release.
 
 use crate::results::report::printable;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_process::build::{IS_UNOPTIMISED, UNOPTIMISED};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +10,7 @@ use std::process::Command;
 pub fn warning<'a>(descriptions: impl IntoIterator<Item = &'a String>) -> Option<String> {
     let mut named: Vec<&str> =
         descriptions.into_iter().map(String::as_str).filter(|text| text.contains(UNOPTIMISED)).collect();
-    named.sort_unstable();
+    named.sort_indirect();
     named.dedup();
     (!named.is_empty()).then(|| {
         format!("UNOPTIMISED: these timings say nothing about a release ({})", printable(&named.join("; ")))

@@ -16,6 +16,7 @@ use crate::ca::{AuthorityError, CertificateAuthority, Identity, Owner, Validity}
 use crate::certificates::{CA_FILE, IdentityFiles, files};
 use evenkeel_driver::{create_dir, write_file};
 use evenkeel_model::NodeId;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::UnusableCertificate;
 use evenkeel_quic::{ANY_NODE, certificate_identity};
@@ -226,7 +227,7 @@ fn entries(directory: &Path) -> Result<Vec<PathBuf>, BundleError> {
     let read = fs::read_dir(directory).map_err(file_error(directory))?;
     let paths: io::Result<Vec<PathBuf>> = read.map(|entry| entry.map(|entry| entry.path())).collect();
     let mut paths = paths.map_err(file_error(directory))?;
-    paths.sort();
+    paths.sort_indirect();
     Ok(paths)
 }
 

@@ -13,8 +13,8 @@ pub use files::{ClusterFiles, loopback_nodes};
 pub use process::{Process, signal};
 
 use crate::error::LocalError;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_process::overrides::is_override;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -25,13 +25,13 @@ use std::time::Duration;
 #[derive(Default)]
 pub struct Launcher {
     logs: Option<PathBuf>,
-    running: BTreeMap<String, Process>,
+    running: SortedMap<String, Process>,
 }
 
 impl Launcher {
     /// Each server appends to `NAME.log` in this directory, and errors quote the end of that file.
     pub fn logging_to(directory: &Path) -> Launcher {
-        Launcher { logs: Some(directory.to_owned()), running: BTreeMap::new() }
+        Launcher { logs: Some(directory.to_owned()), running: SortedMap::new() }
     }
 
     /// Starts the subcommand `role` of `program`, without waiting until it is ready. Kills a server of the same name first.

@@ -72,7 +72,7 @@ pub fn await_catalogue(
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    let connected = runtime.block_on(async {
+    let connected = evenkeel_tasks::block_on(&runtime, async {
         let ended = pin!(ended);
         tokio::select! {
             client = connected => Ok(Some(client)),
@@ -81,7 +81,7 @@ pub fn await_catalogue(
         }
     })?;
     if let Some(client) = connected {
-        thread::spawn(move || runtime.block_on(adopt_formats(&client)));
+        thread::spawn(move || evenkeel_tasks::block_on(&runtime, adopt_formats(&client)));
     }
     Ok(())
 }

@@ -4,9 +4,9 @@
 
 use crate::operation::{Fault, FaultKind, Kind};
 use crate::probe::MachineStalls;
+use evenkeel_model::cold::SortedMap;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Longer latencies are clamped to this.
@@ -45,19 +45,19 @@ pub struct Interval {
     /// CPU time of the load threads.
     pub processor_time: Duration,
     /// Completed operations by kind.
-    pub latencies: BTreeMap<Kind, Latencies>,
+    pub latencies: SortedMap<Kind, Latencies>,
     /// Failures by error code.
-    pub faults: BTreeMap<String, Faults>,
+    pub faults: SortedMap<String, Faults>,
     /// The age of each kind's oldest operation in flight at the end. It shows an outage before anything completes.
     #[serde(default)]
-    pub oldest_in_flight: BTreeMap<Kind, Duration>,
+    pub oldest_in_flight: SortedMap<Kind, Duration>,
     /// Stalls of the machine that generates the load.
     #[serde(default)]
     pub machine_stalls: MachineStalls,
     /// The results of earlier stages' operations, by how many stages earlier they were due. Each one's `until` is its last
     /// completion, relative to `from`.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub late: BTreeMap<usize, Interval>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub late: SortedMap<usize, Interval>,
     #[serde(default)]
     pub inherited: Inherited,
 }
@@ -123,11 +123,11 @@ impl Interval {
             was_gone: false,
             lateness_ns: histogram(),
             processor_time: Duration::ZERO,
-            latencies: BTreeMap::new(),
-            faults: BTreeMap::new(),
-            oldest_in_flight: BTreeMap::new(),
+            latencies: SortedMap::new(),
+            faults: SortedMap::new(),
+            oldest_in_flight: SortedMap::new(),
             machine_stalls: MachineStalls::default(),
-            late: BTreeMap::new(),
+            late: SortedMap::new(),
             inherited: Inherited::default(),
         }
     }
@@ -257,7 +257,7 @@ impl Default for Latencies {
 
 /// Adds times to a map that keeps the longest of each kind.
 pub(crate) fn keep_longest<T: PartialOrd + Copy>(
-    longest: &mut BTreeMap<Kind, T>,
+    longest: &mut SortedMap<Kind, T>,
     times: impl IntoIterator<Item = (Kind, T)>,
 ) {
     for (kind, time) in times {

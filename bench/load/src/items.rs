@@ -13,10 +13,10 @@
 use crate::random::{Random, mix};
 use crate::values::{Shape, fill_text};
 use crate::{Dataset, Fault, FaultKind};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Attribute, AttributeValue, Attributes};
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -199,7 +199,7 @@ fn write_digits(place: &mut [u8], mut number: u64) {
 /// Templates of one request kind, by [`variant`].
 pub struct Templates {
     make: Box<dyn Fn(u32) -> Vec<u8>>,
-    cache: RefCell<BTreeMap<u32, Rc<Template>>>,
+    cache: RefCell<SortedMap<u32, Rc<Template>>>,
     /// Remaining cache capacity in bytes.
     capacity: Cell<usize>,
 }

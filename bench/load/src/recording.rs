@@ -3,9 +3,9 @@
 //! Memory is bounded: when there are too many time buckets, adjacent pairs are merged and the bucket width doubles.
 
 use crate::{Fault, Kind};
+use evenkeel_model::cold::SortedMap;
 use hdrhistogram::Histogram;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ const DROPPED: &str = "not begun";
 pub struct Recording {
     width: Duration,
     /// Indexed by time bucket, then by kind.
-    buckets: Vec<BTreeMap<Kind, Latencies>>,
+    buckets: Vec<SortedMap<Kind, Latencies>>,
     lateness: Latencies,
-    faults: BTreeMap<String, Faults>,
+    faults: SortedMap<String, Faults>,
     /// When arrivals began to outpace completions, if ever.
     pub overloaded_since: Option<Duration>,
 }
@@ -84,7 +84,7 @@ impl Recording {
     }
 
     /// Failures by error code.
-    pub fn faults(&self) -> &BTreeMap<String, Faults> {
+    pub fn faults(&self) -> &SortedMap<String, Faults> {
         &self.faults
     }
 
@@ -118,17 +118,17 @@ impl Recording {
         faults.count += 1;
     }
 
-    fn starts(&self) -> impl Iterator<Item = (Duration, &BTreeMap<Kind, Latencies>)> {
+    fn starts(&self) -> impl Iterator<Item = (Duration, &SortedMap<Kind, Latencies>)> {
         (0u32..).zip(&self.buckets).map(move |(number, bucket)| (self.width * number, bucket))
     }
 
-    fn bucket_of(&mut self, due: Duration) -> &mut BTreeMap<Kind, Latencies> {
+    fn bucket_of(&mut self, due: Duration) -> &mut SortedMap<Kind, Latencies> {
         let mut number = self.number(due);
         while number >= BUCKETS_MAX {
             self.halve();
             number = self.number(due);
         }
-        self.buckets.resize_with(self.buckets.len().max(number + 1), BTreeMap::new);
+        self.buckets.resize_with(self.buckets.len().max(number + 1), SortedMap::new);
         &mut self.buckets[number]
     }
 

@@ -12,9 +12,9 @@ pub use slices::TimeSlices;
 
 use crate::interval::{LATENCY_NS_MAX, keep_longest};
 use crate::{Faults, Inherited, Interval, Kind, Latencies, MachineStalls};
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Curve points per nine of percentile.
@@ -44,12 +44,12 @@ pub struct Step {
     /// CPU time of all other local processes, per operation.
     #[serde(default)]
     pub others_processor_us: Option<f64>,
-    pub operations: BTreeMap<Kind, Figures>,
+    pub operations: SortedMap<Kind, Figures>,
     /// Failures by error code.
-    pub faults: BTreeMap<String, Faults>,
+    pub faults: SortedMap<String, Faults>,
     /// Full latency distributions, by operation kind.
     #[serde(default)]
-    pub curves: BTreeMap<Kind, Curves>,
+    pub curves: SortedMap<Kind, Curves>,
     /// Stalls of the machine that generated the load.
     #[serde(default)]
     pub machine_stalls: MachineStalls,
@@ -115,10 +115,10 @@ pub struct TimeSlice {
     pub seconds: f64,
     /// Index into the steps of the results; `None` for a warm-up.
     pub step: Option<usize>,
-    pub operations: BTreeMap<Kind, Figures>,
+    pub operations: SortedMap<Kind, Figures>,
     /// The greatest age of an operation that was in flight at the end of a second, by kind.
     #[serde(default)]
-    pub oldest_in_flight_us: BTreeMap<Kind, f64>,
+    pub oldest_in_flight_us: SortedMap<Kind, f64>,
     /// Stalls of the machine that generated the load.
     #[serde(default)]
     pub machine_stalls: MachineStalls,
@@ -144,7 +144,7 @@ impl Step {
             curves: total.latencies.iter().map(|(kind, latencies)| (*kind, Curves::of(latencies))).collect(),
             machine_stalls: total.machine_stalls,
             workload: None,
-            raw: Some(Interval { late: BTreeMap::new(), ..total.clone() }),
+            raw: Some(Interval { late: SortedMap::new(), ..total.clone() }),
         }
     }
 
@@ -181,7 +181,7 @@ impl TimeSlice {
     /// Merges the buckets of generators that ran side by side. Buckets have no histograms, so each percentile is the
     /// greatest of the generators', which is an upper bound.
     pub fn merge<'a>(turns: impl IntoIterator<Item = &'a TimeSlice>) -> Vec<TimeSlice> {
-        let mut merged: BTreeMap<u64, TimeSlice> = BTreeMap::new();
+        let mut merged: SortedMap<u64, TimeSlice> = SortedMap::new();
         for turn in turns {
             let at_ms = (turn.at_seconds * 1_000.0).round() as u64;
             merged.entry(at_ms).and_modify(|known| known.add(turn)).or_insert_with(|| turn.clone());
@@ -203,7 +203,7 @@ impl TimeSlice {
 }
 
 /// An interval's statistics, by operation kind.
-pub fn figures(interval: &Interval) -> BTreeMap<Kind, Figures> {
+pub fn figures(interval: &Interval) -> SortedMap<Kind, Figures> {
     let seconds = seconds(interval.from, interval.until);
     let of_kind = |(kind, latencies): (&Kind, &Latencies)| (*kind, Figures::new(latencies, seconds));
     interval.latencies.iter().map(of_kind).collect()
@@ -317,7 +317,7 @@ impl Percentiles {
 
 /// The median; `None` if empty.
 pub fn median(mut figures: Vec<f64>) -> Option<f64> {
-    figures.sort_by(f64::total_cmp);
+    figures.sort_indirect_by(f64::total_cmp);
     let upper = *figures.get(figures.len() / 2)?;
     let lower = figures[(figures.len() - 1) / 2];
     Some((lower + upper) / 2.0)

@@ -60,6 +60,26 @@ pub fn run<T: Target>(
     if plan.workload == Workload::Fill {
         prepare(target, &plan.dataset)?;
     }
+    let body = || -> ThreadBody<'_> {
+        let target = target.clone();
+        Box::new(move |part, connected, started| run_thread(&target, part, connected, started))
+    };
+    run_threads(&body, plan, stop, &mut watch)
+}
+
+/// [`run_thread`] for one target.
+type ThreadBody<'a> = Box<
+    dyn FnOnce(ThreadContext<'_>, Sender<()>, oneshot::Receiver<Instant>) -> Result<(), LoadError>
+        + Send
+        + 'a,
+>;
+
+fn run_threads<'a>(
+    new_body: &dyn Fn() -> ThreadBody<'a>,
+    plan: &Plan,
+    stop: &AtomicBool,
+    watch: &mut dyn FnMut(Interval),
+) -> Result<(), LoadError> {
     let probe = &Probe::default();
     scope(|scope| {
         let (connected, are_connected) = mpsc::channel();
@@ -73,8 +93,9 @@ pub fn run<T: Target>(
             let (intervals, receiver) = mpsc::channel();
             let (start, started) = oneshot::channel();
             let part = ThreadContext { plan, share, operations, stop, intervals };
-            let (target, connected) = (target.clone(), connected.clone());
-            let body = move || run_thread(&target, part, connected, started);
+            let connected = connected.clone();
+            let body = new_body();
+            let body = move || body(part, connected, started);
             let spawned = Builder::new().name(format!("load-{thread}")).spawn_scoped(scope, body);
             handles.push(spawned.map_err(LoadError::Thread)?);
             starts.push(start);

@@ -7,7 +7,6 @@ use crate::run::{LoadError, run};
 use std::io::{self, BufRead, BufReader, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::Builder;
 
 /// Reads a [`Plan`] from stdin as one JSON line and executes it, printing each [`Interval`] as a line. EOF on stdin
 /// stops the load.
@@ -29,7 +28,7 @@ fn serve_on<T: Target>(
         let _ = io::copy(&mut input, &mut io::sink());
         stop_flag.store(true, Ordering::Relaxed);
     };
-    Builder::new().name("load-input".to_owned()).spawn(wait_for_eof).map_err(LoadError::Thread)?;
+    evenkeel_tasks::spawn_thread("load-input", wait_for_eof).map_err(LoadError::Thread)?;
     let mut written = Ok(());
     run(target, &plan, &stop, |interval| {
         if written.is_ok() {

@@ -225,7 +225,8 @@ fn operation(kind: Kind, version: u32, item_count: u64, bytes: u32) -> Operation
     let item = random.uniform(item_count);
     // In order, so that systems which lock rows do not deadlock.
     let mut distinct = |count: usize| {
-        let mut items = BTreeSet::from([item]);
+        let mut items = BTreeSet::new();
+        items.insert(item);
         while items.len() < count {
             items.insert(random.uniform(item_count));
         }

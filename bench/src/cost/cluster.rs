@@ -14,7 +14,7 @@ use evenkeel_client_core::ClientConfig;
 use evenkeel_http::{Endpoint, users};
 use evenkeel_local::ca::{CertificateAuthority, Owner, Validity};
 use evenkeel_model::catalogue::Permissions;
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -107,8 +107,7 @@ impl Cluster {
     /// The [`EXPORTED`] totals of all nodes. Takes up to a second, because that is how often nodes publish metrics.
     pub async fn exported(&self) -> Sample {
         let all =
-            timeout(TIMEOUT, futures_util::future::join_all(self.servers.nodes.ports().map(Metrics::next)))
-                .await;
+            timeout(TIMEOUT, evenkeel_host::join::all(self.servers.nodes.ports().map(Metrics::next))).await;
         let all: Option<Metrics> = all.ok().and_then(|pages| pages.into_iter().collect());
         EXPORTED
             .into_iter()
@@ -149,7 +148,7 @@ impl Servers {
 
 impl Server {
     /// The totals so far: the counts of an instrumented server, or the CPU time of a plain one.
-    pub fn sample(&self) -> BTreeMap<Metric, f64> {
+    pub fn sample(&self) -> SortedMap<Metric, f64> {
         match &self.counters {
             Some(counters) => counters.read().into_iter().flatten().collect(),
             None => cpu_us(self.pid).map(|time| (Metric::CpuUs, time)).into_iter().collect(),

@@ -190,7 +190,7 @@ async fn take_turns(
 async fn perform(child: &Arc<Mutex<EngineChild>>, step: Step) -> Result<Outcome, BenchError> {
     let child = Arc::clone(child);
     let perform = move || child.lock().expect("no step has panicked").perform(step);
-    tokio::task::spawn_blocking(perform).await.phase(ROCKSDB)?
+    evenkeel_tasks::spawn_blocking(perform).await.phase(ROCKSDB)?
 }
 
 impl System {

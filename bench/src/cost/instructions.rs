@@ -26,10 +26,11 @@ use evenkeel_client_core::{ClientConfig, CreateTable};
 use evenkeel_load::{Dataset, Kind};
 use evenkeel_model::KeyType;
 use evenkeel_model::catalogue::Throughput;
+use evenkeel_model::cold::SortedMap;
 use report::{Label, Report, Role};
 use serde::{Deserialize, Serialize};
 use slow_clock::SlowClock;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
@@ -201,7 +202,7 @@ impl Testbed {
     }
 
     /// The work per item of each role, in each round.
-    fn count(&mut self, label: Label) -> Result<BTreeMap<Role, Vec<Profile>>, BenchError> {
+    fn count(&mut self, label: Label) -> Result<SortedMap<Role, Vec<Profile>>, BenchError> {
         let Label { case, interface, in_flight } = label;
         let wave_items = in_flight * waves::items_per_request(case.kind());
         let (rounds, round_items) = match case {
@@ -218,7 +219,7 @@ impl Testbed {
         let mut profilers = Vec::from_iter(nodes.iter_mut().chain([client.as_mut().unwrap_or(router)]));
         sleep(DRAIN);
         callgrind::dump(&mut profilers)?;
-        let mut counts: BTreeMap<Role, Vec<Profile>> = BTreeMap::new();
+        let mut counts: SortedMap<Role, Vec<Profile>> = SortedMap::new();
         for _ in 0..rounds {
             generator.run(waves)?;
             sleep(DRAIN);

@@ -12,8 +12,8 @@ use crate::native::{Access, NativeSlot};
 use evenkeel_client_core::Client;
 use evenkeel_http::Connections;
 use evenkeel_load::Span;
+use evenkeel_model::cold::SortedMap;
 use futures_util::future::try_join_all;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::coop::unconstrained;
@@ -166,10 +166,10 @@ impl<'a> Meter<'a> {
 
 /// Combines the values that both sides have.
 pub fn combine<K: Ord + Copy>(
-    left: &BTreeMap<K, f64>,
-    right: &BTreeMap<K, f64>,
+    left: &SortedMap<K, f64>,
+    right: &SortedMap<K, f64>,
     with: impl Fn(f64, f64) -> f64,
-) -> BTreeMap<K, f64> {
+) -> SortedMap<K, f64> {
     left.iter().filter_map(|(key, left)| Some((*key, with(*left, *right.get(key)?)))).collect()
 }
 

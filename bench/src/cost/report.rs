@@ -2,9 +2,9 @@
 
 use super::{Case, Request};
 use crate::report::median;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_report::figure;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -34,10 +34,10 @@ pub enum Role {
 }
 
 /// One reading. It lacks what could not be counted.
-pub type Sample = BTreeMap<(Role, Metric), f64>;
+pub type Sample = SortedMap<(Role, Metric), f64>;
 
 /// `None` for what could not be counted.
-type Figures = BTreeMap<Metric, Option<f64>>;
+type Figures = SortedMap<Metric, Option<f64>>;
 
 #[derive(Serialize)]
 pub struct Report {

@@ -4,14 +4,15 @@
 
 use super::steps::{self, Io, Outcome, Pick, Picker, Request, Span, Step, Tally};
 use crate::error::{BenchError, InPhase};
-use evenkeel_driver::{Core, CoreConfig, CoreDisk, CoreRuntime, DeviceQueue, DiskConfig, run_core};
+use evenkeel_driver::{Core, CoreConfig, CoreRuntime, DeviceQueue, DiskConfig, run_core};
 use evenkeel_host::queue::{DriveQueue, QueuedDisk};
 use evenkeel_host::{BLOCK_BYTES, Runtime};
 use evenkeel_load::device::DeviceIo;
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Timestamp};
+use evenkeel_node::shard_engine::{self, ShardEngine};
 use evenkeel_storage::{
-    CheckpointError, Engine, EngineConfig, Entry, Limits, Operation, PageSettings, Position, RangeQuery,
-    Refused, RoomNeeded, WalConfig,
+    CheckpointError, EngineConfig, Entry, Limits, Operation, PageSettings, Position, RangeQuery, Refused,
+    RoomNeeded, WalConfig,
 };
 use std::cell::Cell;
 use std::future::Future;
@@ -94,7 +95,7 @@ pub fn perform(request: Request) -> Result<Outcome, BenchError> {
 
 struct EvenkeelEngine {
     core: Core,
-    engine: Engine<QueuedDisk<CoreDisk, CoreRuntime>, CoreRuntime>,
+    engine: ShardEngine,
     request: Request,
     /// The applied position of each partition.
     applied: Vec<Cell<Position>>,
@@ -137,7 +138,7 @@ impl EvenkeelEngine {
         let device = DeviceQueue::or_default(request.directory.metadata().map_err(text)?.dev());
         let drive = Arc::new(DriveQueue::new(device.depth, device.split_bytes));
         let disk = QueuedDisk::new(disk, core.runtime(), &drive);
-        let opened = Engine::open(disk, core.runtime(), config(&request)).await;
+        let opened = shard_engine::open(disk, core.runtime(), config(&request)).await;
         let (engine, recovery) = opened.map_err(text)?;
         for found in &recovery.partitions {
             engine.apply(found.id, found.last_slot, |_| ControlFlow::Continue(()));
@@ -381,7 +382,7 @@ impl EvenkeelEngine {
     async fn checkpoint_all(&self) -> Result<(), String> {
         for id in (0..PARTITIONS).map(PartitionId) {
             loop {
-                match self.engine.trees().checkpoint(id, &[]).await {
+                match shard_engine::flush(&self.engine, id).await {
                     Ok(()) => break,
                     // The background task is already checkpointing.
                     Err(CheckpointError::InProgress { .. }) => self.core.sleep(CHECKPOINT_BACKOFF).await,
@@ -389,7 +390,7 @@ impl EvenkeelEngine {
                 }
             }
         }
-        self.engine.committer().commit_checkpoint().await.map_err(text)
+        shard_engine::commit_checkpoint(&self.engine).await.map_err(text)
     }
 
     async fn scan(&self, outcome: &mut Outcome) -> Result<(), String> {
@@ -471,16 +472,13 @@ impl EvenkeelEngine {
 }
 
 /// Runs checkpoints as needed until the engine stops, as a shard does.
-async fn run_checkpoints(
-    engine: Engine<QueuedDisk<CoreDisk, CoreRuntime>, CoreRuntime>,
-    runtime: CoreRuntime,
-) {
+async fn run_checkpoints(engine: ShardEngine, runtime: CoreRuntime) {
     while let Some(due) = engine.schedule().checkpoints_due().await {
         let mut failed = false;
         for id in due {
-            failed |= engine.trees().checkpoint(id, &[]).await.is_err();
+            failed |= shard_engine::flush(&engine, id).await.is_err();
         }
-        failed |= engine.committer().commit_checkpoint().await.is_err();
+        failed |= shard_engine::commit_checkpoint(&engine).await.is_err();
         if failed {
             runtime.sleep(CHECKPOINT_BACKOFF).await;
         }

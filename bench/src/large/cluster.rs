@@ -5,10 +5,10 @@ use crate::harness::temporary_directory;
 use crate::native;
 use crate::servers::{Metrics, POLL_INTERVAL, measured_node};
 use evenkeel_client_core::{Client, ClientConfig, PartitionDescription, health};
+use evenkeel_host::join;
 use evenkeel_local::launcher::{ClusterFiles, Launcher, NodeEntry, Process, loopback_nodes};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{MemberKind, NodeStatus};
-use futures_util::future::try_join_all;
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,7 +33,7 @@ pub struct Settings {
     /// Further keys of `[node]`.
     pub node: Vec<String>,
     /// Further keys of `[storage]`.
-    pub storage: BTreeMap<&'static str, toml::Value>,
+    pub storage: SortedMap<&'static str, toml::Value>,
     /// The longest wait for any one event.
     pub timeout: Duration,
 }
@@ -229,7 +229,7 @@ impl Cluster {
             let page = timeout(self.settings.timeout, Metrics::next(self.port(node))).await;
             page.ok().flatten().ok_or_else(|| self.failure(&format!("node {node} serves no metrics"), [node]))
         };
-        Ok(try_join_all(nodes.into_iter().map(of_node)).await?.into_iter().collect())
+        Ok(join::try_all(nodes.into_iter().map(of_node)).await?.into_iter().collect())
     }
 
     /// A node's metrics, up to a second old.

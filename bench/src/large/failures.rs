@@ -2,7 +2,7 @@
 
 use super::report::{Count, count};
 use evenkeel_client_core::Error;
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 
 const OVERLOADED: &str = "failed attempts: overloaded";
 const THROTTLED: &str = "failed attempts: throttled";
@@ -13,7 +13,7 @@ const OTHER: &str = "failed attempts: other";
 
 /// The count and first message, by cause and by message without its numbers.
 #[derive(Default)]
-pub struct Failures(BTreeMap<(&'static str, String), (u32, String)>);
+pub struct Failures(SortedMap<(&'static str, String), (u32, String)>);
 
 impl Failures {
     pub fn add(&mut self, operation: &str, error: &Error) {

@@ -5,7 +5,7 @@ use crate::error::{BenchError, InPhase};
 use crate::items::{self, Template, Versions};
 use crate::tables;
 use evenkeel_client_core::{Client, Consistency, CreateTable, TableRow, Throughput};
-use futures_util::future::try_join_all;
+use evenkeel_host::join;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,7 +63,7 @@ impl Table {
     /// Opens an empty table.
     pub async fn open(client: &Client, name: &str, items: u32, item_bytes: u32) -> Result<Table, BenchError> {
         // Sorting millions of keys here would let the client's connections time out.
-        let sort = tokio::task::spawn_blocking(move || {
+        let sort = evenkeel_tasks::spawn_blocking(move || {
             let mut numbers: Vec<u32> = (0..items).collect();
             numbers.sort_by_cached_key(|number| items::encoded_key(*number).first_chunk::<8>().copied());
             numbers
@@ -157,7 +157,7 @@ pub async fn for_each(
         Ok(())
     };
     let parts = numbers.chunks(numbers.len().div_ceil(IN_FLIGHT as usize).max(1));
-    try_join_all(parts.map(worker)).await.map(drop)
+    join::try_all(parts.map(worker)).await.map(drop)
 }
 
 #[cfg(test)]

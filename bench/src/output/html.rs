@@ -7,9 +7,9 @@ use crate::results::{Results, Step, TimeSlice};
 use evenkeel_load::results::charts::{self, Line, Panel};
 use evenkeel_load::results::text::machine_stalls;
 use evenkeel_load::{Kind, MachineStalls};
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::text::date::date;
 use evenkeel_report::html::{document, escape};
-use std::collections::BTreeSet;
 
 /// Renders the page.
 ///
@@ -64,7 +64,7 @@ fn words<'a>(rows: impl Iterator<Item = (&'a str, String)>) -> String {
 
 /// One plot per operation kind: latency from the scheduled start, plus service time if there is only one step.
 fn distributions(steps: &[Step]) -> Result<String, BenchError> {
-    let kinds: BTreeSet<Kind> = steps.iter().flat_map(|step| step.curves.keys().copied()).collect();
+    let kinds: SortedSet<Kind> = steps.iter().flat_map(|step| step.curves.keys().copied()).collect();
     let mut pictures = String::new();
     for kind in kinds {
         let curves = steps.iter().filter_map(|step| Some((step, step.curves.get(&kind)?)));

@@ -8,7 +8,8 @@ use crate::error::BenchError;
 use crate::report::median;
 use clap::Args;
 use evenkeel_load::results::compare::{self, Row, Samples, Verdict};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use evenkeel_model::cold::{SortedMap, SortedSet};
+use std::collections::VecDeque;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -137,7 +138,7 @@ impl fmt::Display for Comparison {
 
 /// Pairs the indexes of steps with the same workload and rate. If there are none, it pairs the steps in order.
 fn pair_steps(before: &Results, after: &Results) -> Vec<[usize; 2]> {
-    let mut unpaired: BTreeMap<String, VecDeque<usize>> = BTreeMap::new();
+    let mut unpaired: SortedMap<String, VecDeque<usize>> = SortedMap::new();
     for (index, step) in after.steps.iter().enumerate() {
         unpaired.entry(step.label()).or_default().push_back(index);
     }
@@ -169,7 +170,7 @@ fn step_notes(runs: [&Results; 2], pairs: &[[usize; 2]]) -> Vec<String> {
 fn differences(before: &Results, after: &Results) -> Vec<String> {
     let flags = before.settings.keys().chain(after.settings.keys());
     // These differ between any two runs.
-    let flags: BTreeSet<&String> =
+    let flags: SortedSet<&String> =
         flags.filter(|flag| !["seed", "start-at"].contains(&flag.as_str())).collect();
     let setting = |run: &Results, flag: &String| run.settings.get(flag).cloned().unwrap_or_default();
     let settings = flags.into_iter().map(|flag| (flag.as_str(), setting(before, flag), setting(after, flag)));

@@ -2,7 +2,7 @@
 
 use super::Environment;
 use crate::machine::{self, CpuSample};
-use std::collections::BTreeMap;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ pub(super) struct Watch {
     last: Option<CpuSample>,
     /// Time of the last sample.
     sampled: Instant,
-    programs: BTreeMap<u32, Program>,
+    programs: SortedMap<u32, Program>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -75,8 +75,8 @@ impl Watch {
 }
 
 /// All other processes.
-fn programs() -> BTreeMap<u32, Program> {
-    let Ok(entries) = fs::read_dir("/proc") else { return BTreeMap::new() };
+fn programs() -> SortedMap<u32, Program> {
+    let Ok(entries) = fs::read_dir("/proc") else { return SortedMap::new() };
     let known = entries.flatten().filter_map(|entry| {
         let process: u32 = entry.file_name().to_str()?.parse().ok()?;
         // A process may end at any moment, and its name may be anything.
@@ -89,11 +89,11 @@ fn programs() -> BTreeMap<u32, Program> {
 
 /// The busiest programs between two samples. `all` is the available CPU time.
 fn busiest(
-    before: &BTreeMap<u32, Program>,
-    after: &BTreeMap<u32, Program>,
+    before: &SortedMap<u32, Program>,
+    after: &SortedMap<u32, Program>,
     all: Duration,
 ) -> Vec<(String, f64)> {
-    let mut ticks: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut ticks: SortedMap<&str, u64> = SortedMap::new();
     for (process, program) in after {
         let known = before.get(process).filter(|known| known.name == program.name);
         let taken = program.ticks.saturating_sub(known.map_or(0, |known| known.ticks));
@@ -103,7 +103,7 @@ fn busiest(
     let percent = |(name, ticks): (&str, u64)| (name.to_owned(), 100.0 * ticks as f64 / all_ticks);
     let mut shares: Vec<(String, f64)> =
         ticks.into_iter().map(percent).filter(|(_, percent)| *percent >= OTHERS_PERCENT_MIN).collect();
-    shares.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+    shares.sort_indirect_by(|(_, one), (_, other)| other.total_cmp(one));
     shares.truncate(OTHERS_MAX);
     shares
 }
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn the_busiest_programs_stand_first_with_all_their_processes() {
-        let look = |all: &[(u32, &str, u64)]| -> BTreeMap<u32, Program> {
+        let look = |all: &[(u32, &str, u64)]| -> SortedMap<u32, Program> {
             let program = |(process, name, ticks): &(u32, &str, u64)| {
                 (*process, Program { name: (*name).to_owned(), ticks: *ticks })
             };

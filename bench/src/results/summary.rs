@@ -7,6 +7,7 @@ use super::report::{pace, short};
 use super::{Environment, Results, Step, VERSION};
 use evenkeel_load::results::TimeSlices;
 use evenkeel_load::{Interval, Pace, Stage};
+use evenkeel_model::cold::SortedMap;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -58,7 +59,7 @@ pub struct Summary {
     /// The load's start time, set by the first interval.
     began: Option<SystemTime>,
     /// Totals by stage.
-    totals: BTreeMap<usize, StageTotals>,
+    totals: SortedMap<usize, StageTotals>,
     turns: TimeSlices,
     environment: Environment,
     watch: Watch,
@@ -78,7 +79,7 @@ impl Summary {
             environment: Environment::here(setup.program.clone()),
             setup,
             began: None,
-            totals: BTreeMap::new(),
+            totals: SortedMap::new(),
             turns: TimeSlices::default(),
             watch: Watch::new(),
         }

@@ -5,6 +5,7 @@ use crate::target::items::ITEM_BYTES_MIN;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, value_parser};
 use evenkeel_load::{Arrivals, Dataset, Keys, Kind, Pace, Plan, Shape, Sizes, Stage, Workload};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::text::duration;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -236,7 +237,12 @@ impl LoadArguments {
         ];
         let keys = self.keys.iter().map(|keys| ("keys", keys.text.clone()));
         let bytes = (self.shape == Shape::Random).then(|| ("item-bytes", self.item_bytes.text.clone()));
-        settings.into_iter().chain(keys).chain(bytes).map(|(flag, value)| (flag.to_owned(), value)).collect()
+        settings
+            .into_iter()
+            .chain(keys)
+            .chain(bytes)
+            .map(|(flag, value)| (flag.to_owned(), value))
+            .collect_by_insert()
     }
 
     fn seed(&self) -> u64 {

@@ -12,6 +12,7 @@ use evenkeel_keys::RootKey;
 use evenkeel_load::steady::{Background, Driver};
 use evenkeel_load::{Dataset, Target, ThreadIndex};
 use evenkeel_local::launcher::{ClusterFiles, Launcher, loopback_nodes};
+use evenkeel_model::cold::CollectByInsert;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -140,11 +141,11 @@ impl Nodes {
     /// The flushes, compactions and folds of all nodes until now. Omits those that an earlier release does not count.
     pub async fn background(&self) -> Result<Background, BenchError> {
         sleep(PUBLISHED_WITHIN).await;
-        let pages = timeout(TIMEOUT, futures_util::future::join_all(self.ports().map(Metrics::latest)));
+        let pages = timeout(TIMEOUT, evenkeel_host::join::all(self.ports().map(Metrics::latest)));
         let all: Option<Metrics> = pages.await.phase(PHASE)?.into_iter().collect();
         let all = all.ok_or("a node serves no metrics").phase(PHASE)?;
         let total = |(name, metric): (&str, &str)| Some((name.to_owned(), all.sum(metric).ok()? as u64));
-        Ok(BACKGROUND.into_iter().filter_map(total).collect())
+        Ok(BACKGROUND.into_iter().filter_map(total).collect_by_insert())
     }
 }
 

@@ -50,8 +50,8 @@ impl Echoes {
         let (requests, queue) = unbounded_channel();
         let (sent, unanswered) = unbounded_channel();
         // Both tasks end with the connection, which fails pending requests.
-        tokio::spawn(write(send, queue, sent));
-        tokio::spawn(read(receive, self.reply_bytes, unanswered));
+        evenkeel_tasks::spawn(write(send, queue, sent));
+        evenkeel_tasks::spawn(read(receive, self.reply_bytes, unanswered));
         Ok(EchoSession { endpoint: endpoint.clone(), connection, requests })
     }
 }

@@ -7,11 +7,11 @@ use super::{Address, Slowest};
 use crate::error::BenchError;
 use evenkeel_http::{Connections, Endpoint};
 use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Shape, Target, ThreadIndex};
+use evenkeel_model::cold::SortedMap;
 use http::header::SERVER;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -433,7 +433,7 @@ impl HttpSession {
 #[derive(Deserialize)]
 struct Unprocessed {
     #[serde(rename = "UnprocessedItems", alias = "UnprocessedKeys", default)]
-    tables: BTreeMap<String, IgnoredAny>,
+    tables: SortedMap<String, IgnoredAny>,
 }
 
 /// Counts unprocessed items as throttling, which is how DynamoDB reports a partly throttled batch.

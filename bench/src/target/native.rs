@@ -12,6 +12,7 @@ use evenkeel_client_core::{
 use evenkeel_expression::{Action, Condition, Path, SetOperand, Test, Update};
 use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, ThreadIndex};
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::key::{collection_prefix, encode_key, successor};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::{AttributeValue, Attributes, KeyType, KeyValue, NodeStatus, compact};
@@ -102,9 +103,9 @@ impl Native {
         client.close().await;
         let (state, versions) = (state.map_err(fault)?, versions.map_err(fault)?);
         let nodes = state.nodes.iter().filter(|node| node.life != NodeStatus::Gone);
-        let zones: BTreeSet<&str> = nodes.map(|node| &*node.address.zone).collect();
+        let zones: BTreeSet<&str> = nodes.map(|node| &*node.address.zone).collect_by_insert();
         let programs = versions.iter().filter_map(|node| node.versions.as_ref().ok());
-        let programs: BTreeSet<&str> = programs.map(|versions| &*versions.program).collect();
+        let programs: BTreeSet<&str> = programs.map(|versions| &*versions.program).collect_by_insert();
         let mut about = vec![format!("Evenkeel, {} nodes in {} zones", versions.len(), zones.len())];
         about.extend(programs.iter().map(|program| format!("version {program}")));
         let copies = state.copies_wanted;

@@ -7,9 +7,9 @@ use super::transport::Transport;
 use crate::random::Random;
 use evenkeel_history::final_state::FINAL_CLIENT;
 use evenkeel_history::{Consistency, History, Outcome, Request};
+use evenkeel_host::join;
 use evenkeel_load::Span;
 use evenkeel_load::history::{Chooser, Clock, Failure, Mix, Recorder};
-use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -73,7 +73,7 @@ pub async fn run<W: Transport>(transport: W, plan: Plan, stop: Arc<AtomicBool>) 
         };
         span.repeat(sleep, operate).await
     };
-    join_all((0..u64::from(plan.clients)).map(|number| client(number))).await;
+    join::all((0..u64::from(plan.clients)).map(|number| client(number))).await;
     let (took, keys) = (recorder.clock.now(), recorder.history.borrow().keys());
     for key in &keys {
         let read = execute(FINAL_CLIENT, key, Request::Get { consistency: Consistency::Strong }).await;

@@ -34,8 +34,8 @@ pub fn from_slice<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T> {
 /// # Errors
 /// The same.
 pub fn from_str<'a, T: Deserialize<'a>>(json: &'a str) -> Result<T> {
-    check(json.as_bytes(), VALUES_MAX)?;
-    serde_json::from_str(json)
+    // As bytes, so that a type is compiled for one reader only.
+    from_slice(json.as_bytes())
 }
 
 /// Parses a document with items, which may have millions of values. The caller must have limited them by DynamoDB's rules.

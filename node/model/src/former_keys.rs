@@ -3,9 +3,10 @@
 //! The files that `init` and `dev` wrote are stored data, so every later release must load them. The table is here
 //! because servers and the native client both read such files.
 
+use crate::toml_file;
 use serde::de::{DeserializeOwned, Error as _};
 use toml::Spanned;
-use toml::de::{DeTable, DeValue, Deserializer, Error};
+use toml::de::{DeTable, DeValue, Error};
 
 /// Each former key with its current name, which is in the same section; `None` if it has been dropped.
 const FORMER_KEYS: [(&str, Option<&str>); 11] = [
@@ -30,14 +31,11 @@ pub fn current_path(path: &str) -> Option<&str> {
 /// Parses a configuration file of any release. Errors point into the text as it was written.
 ///
 /// # Errors
-/// Those of [`toml::from_str`], or a key is set under both of its names.
+/// Those of [`toml_file::from_str`], or a key is set under both of its names.
 pub fn from_toml<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
     let mut file = DeTable::parse(text)?;
     rename(file.get_mut())?;
-    T::deserialize(Deserializer::from(file)).map_err(|mut error| {
-        error.set_input(Some(text));
-        error
-    })
+    toml_file::from_parsed(file).map_err(|mismatch| mismatch.in_text(text))
 }
 
 fn rename(file: &mut DeTable<'_>) -> Result<(), Error> {

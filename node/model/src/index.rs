@@ -8,6 +8,7 @@
 //! Values are encoded as in [`crate::key`]. Partitions, routers and the simulator share these functions, so they agree
 //! on keys.
 
+use crate::cold::CollectByInsert;
 use crate::compact::{Decoded, Format, Item};
 use crate::item::ItemView;
 use crate::key::{INDEX_TABLE, KeyAttribute, KeyType, KeyValue, skip_value};
@@ -285,8 +286,8 @@ pub fn projected<'a>(
 ) -> Option<BTreeSet<&'a str>> {
     match projection {
         Projection::All => None,
-        Projection::KeysOnly => Some(keys.collect()),
-        Projection::Include(names) => Some(keys.chain(names.iter().map(String::as_str)).collect()),
+        Projection::KeysOnly => Some(keys.collect_by_insert()),
+        Projection::Include(names) => Some(keys.chain(names.iter().map(String::as_str)).collect_by_insert()),
     }
 }
 

@@ -11,6 +11,8 @@
 pub mod backoff;
 pub mod catalogue;
 pub mod changes;
+#[doc(hidden)]
+pub mod cold;
 #[allow(missing_docs, reason = "the client does not re-export it")]
 pub mod compact;
 pub mod former_keys;
@@ -34,6 +36,8 @@ pub mod system_rows;
 #[allow(missing_docs, reason = "the client does not re-export it")]
 pub mod text;
 pub mod time;
+#[doc(hidden)]
+pub mod toml_file;
 pub mod units;
 pub mod value;
 pub mod vector;

@@ -105,9 +105,12 @@ impl Attributes {
 
 impl<S: Into<String>> FromIterator<(S, AttributeValue)> for Attributes {
     fn from_iter<I: IntoIterator<Item = (S, AttributeValue)>>(pairs: I) -> Self {
-        Attributes::new(
-            pairs.into_iter().map(|(name, value)| Attribute { name: name.into(), value }).collect(),
-        )
+        let pairs = pairs.into_iter();
+        let mut attributes = Vec::with_capacity(pairs.size_hint().0);
+        for (name, value) in pairs {
+            attributes.push(Attribute { name: name.into(), value });
+        }
+        Attributes::new(attributes)
     }
 }
 

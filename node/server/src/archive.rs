@@ -11,10 +11,10 @@ use evenkeel_driver::{make_private, write_file};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_model::ClusterId;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_node_service::archive::{Archive, Attachment};
 use evenkeel_objects::{DrivePace, Marker, PacedStore, Store, StoreError, TokioRuntime, apart};
 use evenkeel_storage::{BackgroundQueue, DriveBudget};
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -60,7 +60,7 @@ impl ArchiveThread {
     pub fn start(
         config: &NodeConfig,
         section: &ArchiveSection,
-        budgets: BTreeMap<u64, Arc<DriveBudget>>,
+        budgets: SortedMap<u64, Arc<DriveBudget>>,
     ) -> Result<ArchiveThread, ArchiveError> {
         let cluster = config.cluster_id().expect("checked when the configuration was read");
         let store = Store::open(&section.store(), |name| std::env::var(name).ok())?;
@@ -97,7 +97,7 @@ impl ArchiveThread {
             runtime.spawn(
                 key_worker.run(move || if state.is_on() { marked.clone() } else { unguarded.clone() }),
             );
-            let attaching = tokio::task::spawn_local(async move { attachment.run(store, runtime).await });
+            let attaching = evenkeel_tasks::spawn_local(async move { attachment.run(store, runtime).await });
             let serving = async {
                 runtime.within(ATTACH_GRACE, attaching).await;
                 runner.run(guarded, scratch, runtime).await;
@@ -136,10 +136,10 @@ impl ArchiveThread {
 
 /// The thread's queue for each data drive, by device number.
 #[derive(Clone)]
-struct DriveQueues(Rc<BTreeMap<u64, BackgroundQueue<TokioRuntime>>>);
+struct DriveQueues(Rc<SortedMap<u64, BackgroundQueue<TokioRuntime>>>);
 
 impl DriveQueues {
-    fn new(budgets: BTreeMap<u64, Arc<DriveBudget>>, runtime: TokioRuntime) -> DriveQueues {
+    fn new(budgets: SortedMap<u64, Arc<DriveBudget>>, runtime: TokioRuntime) -> DriveQueues {
         let queues = budgets.into_iter().map(|(device, budget)| {
             let queue = BackgroundQueue::new(runtime);
             queue.share(budget, runtime.origin_ns());

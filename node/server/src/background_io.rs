@@ -4,10 +4,11 @@ use crate::config::StorageSection;
 use crate::core_types::CoreService;
 use crate::store::Store;
 use evenkeel_model::NodeStatus;
+use evenkeel_model::cold::{CollectByInsert, SortedMap};
 use evenkeel_process::{HistogramHandle, Metric};
 use evenkeel_storage::{DriveBudget, DriveLimits, IoClass};
 use metrics::{Counter, Label};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const BYTES: Metric = Metric::counter(
@@ -29,7 +30,7 @@ pub fn drive_budgets(store: &Store, storage: &StorageSection) -> Vec<Arc<DriveBu
         background_bytes_per_second: storage.background_bytes_per_second.unwrap_or(0),
     };
     let new = || Arc::new(DriveBudget::new(limits));
-    let mut drives = BTreeMap::new();
+    let mut drives = SortedMap::new();
     store.shards.iter().map(|shard| Arc::clone(drives.entry(shard.device).or_insert_with(new))).collect()
 }
 
@@ -46,7 +47,7 @@ impl PhaseTracker {
         if std::mem::replace(&mut self.map_version, map.version) != map.version {
             let members = map.nodes.iter().filter(|node| node.life != NodeStatus::Gone);
             let lower: BTreeSet<&str> =
-                members.map(|node| &*node.address.zone).filter(|zone| *zone < own_zone).collect();
+                members.map(|node| &*node.address.zone).filter(|zone| *zone < own_zone).collect_by_insert();
             service.context.shard.background().set_phase(lower.len() as u64);
         }
     }

@@ -4,10 +4,10 @@
 //! rate limit, so that planned transfers never delay the report of a failure.
 
 use crate::stalls::LogLimiter;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{NodeId, ShardId};
 use evenkeel_partition::{ElectionTally, LeaderChanges};
 use evenkeel_paxos::ElectionCause;
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub struct ElectionLog {
 #[derive(Default)]
 struct CauseLog {
     /// Each shard's count when it was last observed.
-    counts: BTreeMap<ShardId, u64>,
+    counts: SortedMap<ShardId, u64>,
     /// The elections that no line has covered yet.
     pending: Option<ElectionTally>,
     limiter: LogLimiter,

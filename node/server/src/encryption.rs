@@ -78,7 +78,7 @@ impl NodeKeys {
         let _ = keys.commit(&keyring, None);
         let shared = keys.clone();
         apart("keys".to_owned(), move |_| async move {
-            tokio::task::spawn_local(shared.clone().encrypt_archive());
+            evenkeel_tasks::spawn_local(shared.clone().encrypt_archive());
             unless(async { drop(stop.wait_for(|stop| *stop).await) }, shared.serve(keyring, received)).await;
         })?;
         Ok(keys)

@@ -13,11 +13,11 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_model::catalogue::SecurityRows;
 use evenkeel_model::catalogue::pairing::Pairings;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_node_service::Snapshot;
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits, NodeVerifier, client_tls, server_tls};
 use evenkeel_trust::{Departures, Fingerprint};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -80,7 +80,7 @@ impl<'a> GatewayPort<'a> {
     async fn apply(
         &self,
         pairings: &Pairings,
-        departures: &BTreeMap<String, Departures>,
+        departures: &SortedMap<String, Departures>,
     ) -> Result<(), Box<dyn Error>> {
         let gateway =
             pairings.gateways().iter().find(|gateway| gateway.shard == self.service.context.identity.place);
@@ -131,14 +131,14 @@ impl<'a> GatewayPort<'a> {
 }
 
 /// What each paired region has reported.
-fn departures(rows: &SecurityRows) -> BTreeMap<String, Departures> {
+fn departures(rows: &SecurityRows) -> SortedMap<String, Departures> {
     let peers = rows.pairings().peers.values();
     peers.map(|peer| (peer.name.clone(), Departures::of_peer(rows, peer.cluster))).collect()
 }
 
 /// A verifier per paired region and one for all removed ones, and all their CAs as PEM. An unusable CA affects only its own region.
-fn trust_roots(pairings: &Pairings) -> (BTreeMap<String, NodeVerifier>, String) {
-    let (mut verifiers, mut roots) = (BTreeMap::new(), String::new());
+fn trust_roots(pairings: &Pairings) -> (SortedMap<String, NodeVerifier>, String) {
+    let (mut verifiers, mut roots) = (SortedMap::new(), String::new());
     for peer in pairings.peers.values() {
         match NodeVerifier::new(peer.ca.as_bytes()) {
             Ok(verifier) => {

@@ -5,9 +5,9 @@
 use crate::core_types::CoreService;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::global::{GlobalTableRow, Link};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_process::Metric;
 use metrics::{Gauge, Label};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
@@ -104,7 +104,7 @@ pub struct GlobalReporter {
 }
 
 /// Gauges by their labels.
-type Series = BTreeMap<Vec<Label>, Vec<Gauge>>;
+type Series = SortedMap<Vec<Label>, Vec<Gauge>>;
 
 impl GlobalReporter {
     /// Publishes the current values. `own` are the shard's labels.

@@ -46,6 +46,7 @@ mod requirements;
 mod revocations;
 mod sampler;
 mod shard;
+pub mod shard_engine;
 mod stalls;
 mod store;
 mod table_metrics;

@@ -13,6 +13,7 @@ use crate::process::NodeError;
 use crate::store::outdated_wal_version;
 use evenkeel_driver::Core;
 use evenkeel_host::join::at_most;
+use evenkeel_model::cold::{CollectByInsert, SortedSet};
 use evenkeel_model::{ClusterId, NodeId, ShardAddr};
 use evenkeel_node_service::enrollment::{RETRY_INTERVAL, Seeds, membership};
 use evenkeel_node_service::transport::{encoder, refusal_text};
@@ -88,7 +89,8 @@ fn seed_of(node: &NodeAddress) -> String {
 
 /// Probes the seeds, then the nodes that they know, and so on. Describes those that prevent a migration.
 async fn find_obstacles(core: &Core, local: IpAddr, mut seeds: QuicSeeds) -> Vec<String> {
-    let (mut names, mut addresses) = (BTreeSet::from_iter(seeds.seeds.clone()), BTreeSet::new());
+    let mut names: BTreeSet<String> = seeds.seeds.iter().cloned().collect_by_insert();
+    let mut addresses = SortedSet::new();
     let mut obstacles = Vec::new();
     while !seeds.seeds.is_empty() {
         let (mut new, mut next) = (Vec::new(), Vec::new());

@@ -117,7 +117,8 @@ fn save(record: &Record, own: &Arc<RegisteredShard>, shards: &[Weak<RegisteredSh
         Some(Work::Replica(_, activity)) => Some(WorkKind::Replica(activity)),
         _ => record.operation.map(WorkKind::Request),
     };
-    let mut nodes = BTreeSet::from([own.node]);
+    let mut nodes = BTreeSet::new();
+    nodes.insert(own.node);
     let is_affected = |shard: &Arc<RegisteredShard>| {
         shard.node != own.node && (nodes.insert(shard.node) || record.operation.is_none())
     };

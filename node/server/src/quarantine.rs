@@ -7,12 +7,12 @@ use crate::panics::{self, RegisteredShard};
 use crate::store::Store;
 use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{PartitionId, TableId};
 use evenkeel_node_service::{HeldWork, NodePanics, PlantedPanic, WorkKind, quarantine_message};
 use evenkeel_partition::{needed_held_work, table_of};
 use evenkeel_storage::{Engine, Limits, Recovery, RunLimits};
 use evenkeel_wire::Kind;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The tables whose replicas are all quarantined on a node, each with the panic that decided it.
-pub type QuarantinedTables = BTreeMap<TableId, Record>;
+pub type QuarantinedTables = SortedMap<TableId, Record>;
 
 /// Reads what the earlier panics of a node quarantine on all its shards.
 pub fn read_panics(store: &Store) -> (NodePanics, QuarantinedTables) {
@@ -66,7 +66,7 @@ fn injection(directory: &Path, name: &str) -> String {
 pub struct Quarantine {
     directory: PathBuf,
     /// Each with its record, and the reason for operators.
-    replicas: BTreeMap<PartitionId, (Record, String)>,
+    replicas: SortedMap<PartitionId, (Record, String)>,
 }
 
 impl Quarantine {
@@ -78,7 +78,7 @@ impl Quarantine {
         recovery: &Recovery,
     ) -> Quarantine {
         let directory = shard.directory.clone();
-        let recovered: BTreeMap<PartitionId, TableId> =
+        let recovered: SortedMap<PartitionId, TableId> =
             recovery.partitions.iter().filter_map(|found| Some((found.id, table_of(found)?))).collect();
         let waiting = hold_back(shard.panics.held_work(), engine, recovery);
         let updated = PanicFile::update(&directory, |PanicFile { records, .. }| {
@@ -96,7 +96,7 @@ impl Quarantine {
         let with_reason =
             |record: Record| Some((record.partition, (record.clone(), reason(&record, tables)?)));
         let records = updated.inspect_err(unusable).unwrap_or_default();
-        let mut replicas: BTreeMap<_, _> = records.iter().cloned().filter_map(with_reason).collect();
+        let mut replicas: SortedMap<_, _> = records.iter().cloned().filter_map(with_reason).collect();
         // These must not run even if the file is unusable.
         for (&id, HeldWork { work, location, .. }) in &waiting {
             let record = records.iter().find(|record| record.partition == id && record.operation.is_none());
@@ -163,7 +163,7 @@ fn hold_back(
     held: &[HeldWork],
     engine: &Engine<ShardDisk, CoreRuntime>,
     recovery: &Recovery,
-) -> BTreeMap<PartitionId, HeldWork> {
+) -> SortedMap<PartitionId, HeldWork> {
     for one in held {
         if let WorkKind::Replica(activity) = one.work {
             engine.hold_back(activity);
@@ -177,7 +177,7 @@ fn hold_back(
 }
 
 /// Gives each replica that waits for held work a record, so that an operator can release the work through any of them.
-fn add_waiting(records: &mut Vec<Record>, waiting: &BTreeMap<PartitionId, HeldWork>) {
+fn add_waiting(records: &mut Vec<Record>, waiting: &SortedMap<PartitionId, HeldWork>) {
     for (&partition, held) in waiting {
         if !records.iter().any(|record| record.partition == partition && record.operation.is_none()) {
             records.push(Record { partition, location: held.location.clone(), ..Record::default() });
@@ -188,7 +188,7 @@ fn add_waiting(records: &mut Vec<Record>, waiting: &BTreeMap<PartitionId, HeldWo
 /// Gives each replica of a quarantined table a record, so that an operator can release the table through any of them.
 fn add_siblings(
     records: &mut Vec<Record>,
-    replicas: &BTreeMap<PartitionId, TableId>,
+    replicas: &SortedMap<PartitionId, TableId>,
     tables: &QuarantinedTables,
 ) {
     for (&partition, table) in replicas {

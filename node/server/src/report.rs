@@ -19,6 +19,7 @@ use crate::table_metrics::TableReporter;
 use evenkeel_control::Overview;
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{NodeStatus, PartitionId, ShardId, Shortage, TableId};
 use evenkeel_node_service::meters::{OTHER_TABLES, Throttled};
 use evenkeel_partition::{Difference, Job};
@@ -27,7 +28,6 @@ use evenkeel_quic::EndpointStatistics;
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::Restorable;
 use metrics::{Counter, Gauge, Label};
-use std::collections::HashMap;
 use std::time::Duration;
 
 /// The values of the label `copies`.
@@ -46,9 +46,9 @@ pub struct Reporter {
     paced_writes: [Counter; Shortage::ALL.len()],
     leader_changes: [Counter; ElectionCause::ALL.len()],
     jobs_failing: [Option<Gauge>; Job::ALL.len()],
-    quarantined: HashMap<PartitionId, Gauge>,
+    quarantined: SortedMap<PartitionId, Gauge>,
     /// Native clients' reads and writes, by table.
-    natives: HashMap<TableId, NativeUsage>,
+    natives: SortedMap<TableId, NativeUsage>,
     /// Cluster-wide gauges; `None` until this shard has led the catalogue.
     cluster: Option<ClusterGauges>,
     /// Partition map metrics; `None` until this shard has kept a map.
@@ -84,7 +84,7 @@ struct ClusterGauges {
     out_of_sync: Gauge,
     archive_missing: Gauge,
     restorable_overdue: Gauge,
-    table_ages: HashMap<TableId, TableAges>,
+    table_ages: SortedMap<TableId, TableAges>,
     rows_decoded: Counter,
     nodes: [Gauge; NodeStatus::ALL.len()],
 }
@@ -120,8 +120,8 @@ impl Reporter {
             jobs_failing: Job::ALL.map(|job| {
                 (!job.is_condition()).then(|| JOBS_FAILING.register_gauge(with(&own, "kind", job.name())))
             }),
-            quarantined: HashMap::new(),
-            natives: HashMap::new(),
+            quarantined: SortedMap::new(),
+            natives: SortedMap::new(),
             cluster: None,
             map: None,
             global: GlobalReporter::default(),
@@ -272,7 +272,7 @@ impl ClusterGauges {
             rows_decoded: CATALOGUE_ROWS_DECODED.register_counter(own.to_vec()),
             archive_missing: ARCHIVE_MISSING.register_gauge(own.to_vec()),
             restorable_overdue: RESTORABLE_OVERDUE.register_gauge(own.to_vec()),
-            table_ages: HashMap::new(),
+            table_ages: SortedMap::new(),
             out_of_sync: CLUSTER_OUT_OF_SYNC.register_gauge(own.to_vec()),
             nodes: NodeStatus::ALL
                 .map(|status| CLUSTER_NODES.register_gauge(with(own, "life", status.name()))),

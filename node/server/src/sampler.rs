@@ -5,11 +5,11 @@ use crate::core_types::CoreService;
 use crate::election_log::ElectionLog;
 use evenkeel_host::Runtime;
 use evenkeel_model::ShardId;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_node_service::meters::RequestTally;
 use evenkeel_partition::LeaderChanges;
 use evenkeel_process::samples::{Detail, Hazards, INTERVAL, NodeUsage, Rates, Sample, Source, Summary};
 use evenkeel_process::{ProcessUsage, thread_cpu_time};
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ const ROUND_JITTER: Duration = Duration::from_millis(500);
 const TABLES_MAX: usize = 1000;
 
 /// The latest measurement of each shard of a node.
-pub type Measurements = Arc<Mutex<BTreeMap<ShardId, Arc<Measurement>>>>;
+pub type Measurements = Arc<Mutex<SortedMap<ShardId, Arc<Measurement>>>>;
 
 /// One shard's figures.
 pub struct Measurement {
@@ -138,7 +138,7 @@ impl Sampler {
     }
 
     fn sum(&self, shards: &[Arc<Measurement>]) -> (Summary, Detail) {
-        let (mut requests, mut tables) = (Rates::default(), BTreeMap::<u64, Rates>::new());
+        let (mut requests, mut tables) = (Rates::default(), SortedMap::<u64, Rates>::new());
         let mut denied = 0.0;
         let mut node = NodeUsage {
             memory_bytes: ProcessUsage::read().map_or(0, |usage| usage.resident_bytes),

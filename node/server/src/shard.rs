@@ -345,7 +345,7 @@ async fn open_engine(
     };
     let runtime = core.runtime();
     let began_ns = runtime.now_ns();
-    let opened = match Engine::open(disk.clone(), runtime, config.clone()).await {
+    let opened = match crate::shard_engine::open(disk.clone(), runtime, config.clone()).await {
         Err(damage @ OpenError::Corrupt { .. }) => {
             tracing::error!(node = plan.config.node.id, shard = plan.shard.0, "disk corruption: {damage}");
             Engine::salvage(disk.clone(), runtime, config).await

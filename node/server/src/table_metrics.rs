@@ -5,9 +5,9 @@
 use crate::core_types::CoreService;
 use crate::global_metrics::pause;
 use evenkeel_host::Runtime;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_process::Metric;
 use metrics::{Gauge, Label};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const BYTES: Metric = Metric::gauge(
@@ -43,7 +43,7 @@ struct Series {
 #[derive(Default)]
 pub struct TableReporter {
     round: u64,
-    tables: BTreeMap<Arc<str>, Series>,
+    tables: SortedMap<Arc<str>, Series>,
 }
 
 impl TableReporter {
@@ -84,10 +84,10 @@ impl Series {
 }
 
 /// Adds up the partitions that are led here, by their table's label.
-async fn count(service: &CoreService) -> BTreeMap<Arc<str>, Figures> {
+async fn count(service: &CoreService) -> SortedMap<Arc<str>, Figures> {
     let context = &service.context;
     let (label_of, now_ms) = (context.table_labels(), context.runtime.wall_ns() / 1_000_000);
-    let (mut tables, mut last) = (BTreeMap::<_, Figures>::new(), None);
+    let (mut tables, mut last) = (SortedMap::<_, Figures>::new(), None);
     loop {
         for partition in context.shard.led_after(last.take(), PARTITIONS_AT_ONCE) {
             let (row, counts) = (partition.row(), partition.counts());

@@ -7,6 +7,7 @@
 use crate::context::ShardContext;
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{NodeStatus, ShardAddr, ShardId};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{AskMetadata, ClusterMap, MapNode, MetadataState};
@@ -23,9 +24,9 @@ const RECHECK_ROUNDS: u64 = 4;
 pub(crate) fn selected(map: &ClusterMap) -> Vec<&MapNode> {
     let mut nodes: Vec<&MapNode> = map.nodes.iter().filter(|node| node.life != NodeStatus::Gone).collect();
     // Fibonacci hashing spreads the choice over the zones, whether these are numbered in blocks or in turn.
-    nodes.sort_unstable_by_key(|node| node.address.id.0.wrapping_mul(0x9E37_79B9));
+    nodes.sort_indirect_by_key(|node| node.address.id.0.wrapping_mul(0x9E37_79B9));
     nodes.truncate(SERVERS_MAX);
-    nodes.sort_unstable_by_key(|node| node.address.id);
+    nodes.sort_indirect_by_key(|node| node.address.id);
     nodes
 }
 

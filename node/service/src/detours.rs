@@ -10,13 +10,13 @@ use crate::response::{Rejection, Response, reply};
 use crate::session::{Principal, Session};
 use crate::transport::seal;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_partition::Job;
 use evenkeel_wire::frame::{BODY_BYTES_MAX, open_exact};
 use evenkeel_wire::message::{AskClock, Detour, Detoured, LocateNode, NodeLocation};
 use evenkeel_wire::{Cause, Frame, Kind, Rule, decode};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// A destination in use is probed at this interval.
@@ -41,7 +41,7 @@ fn declined(reason: String) -> Rejection {
 /// The detours through one shard.
 pub(crate) struct Detours<D: Disk, R: Runtime> {
     context: Rc<ShardContext<D, R>>,
-    destinations: RefCell<BTreeMap<ShardAddr, Rc<Destination>>>,
+    destinations: RefCell<SortedMap<ShardAddr, Rc<Destination>>>,
     in_flight_bytes: Cell<usize>,
 }
 
@@ -148,6 +148,6 @@ impl<D: Disk, R: Runtime> Detours<D, R> {
 pub(crate) fn locate_node<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
     let node = NodeId::from(&decode::<LocateNode>(frame)?.node);
     let paths = context.transport.paths().into_iter().filter(|path| path.to.node == node);
-    let addresses: BTreeSet<_> = paths.map(|path| path.address.to_canonical()).collect();
+    let addresses: SortedSet<_> = paths.map(|path| path.address.to_canonical()).collect();
     Ok(reply(&frame.header, &NodeLocation { addresses: addresses.into_iter().collect() }))
 }

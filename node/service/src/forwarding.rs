@@ -12,6 +12,7 @@ use crate::response::Rejection;
 use evenkeel_control::Nodes;
 use evenkeel_host::{Disk, Mutant, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::{Partition, Redirect, Shard};
 use evenkeel_wire::message::{LookupResponse, LookupResult, NodeAddress, PartitionLocation, RouteVersion};
@@ -53,7 +54,7 @@ pub fn owners<D: Disk, R: Runtime>(
 fn route_of(row: &PartitionRow, redirect: &Redirect, ballot: Ballot) -> Option<PartitionLocation> {
     let leader = redirect.leader.filter(|_| row.id != PartitionId::CATALOGUE)?;
     let mut descriptors: Vec<ReplicaDescriptor> = redirect.members.descriptors().collect();
-    descriptors.sort_by_key(|descriptor| descriptor.member != leader);
+    descriptors.sort_indirect_by_key(|descriptor| descriptor.member != leader);
     let of_kind = |kind: MemberKind| -> Vec<ShardAddr> {
         descriptors
             .iter()

@@ -16,6 +16,7 @@ use crate::headroom::NodeHeadroom;
 use crate::settings::LiveSettings;
 use evenkeel_admission::{AccessKind, Headroom, Verdict};
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{PartitionId, ShardAddr, TableId, Units};
 use evenkeel_partition::{Partition, Shard};
 use evenkeel_wire::message::{Heat, SplitReason, SplitRequest};
@@ -332,7 +333,7 @@ impl<R: Runtime> Meters<R> {
             Some((load, SplitRequest { partition, generation, key, reason }))
         });
         let mut hot: Vec<(Units, SplitRequest)> = hot.collect();
-        hot.sort_by_key(|(load, _)| Reverse(*load));
+        hot.sort_indirect_by_key(|(load, _)| Reverse(*load));
         let large = self.large.borrow();
         hot.into_iter()
             .map(|(_, split_request)| split_request)

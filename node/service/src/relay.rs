@@ -18,11 +18,11 @@ use evenkeel_control::{CallError, Nodes, Reply};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_model::ShardAddr;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_wire::message::{Hello, NodeAddress};
 use evenkeel_wire::{Frame, frame};
 use inbox::{Batch, Call, CallResult, Inbox};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,9 +41,9 @@ pub struct Relay<R: Runtime> {
     direct: Rc<dyn Transport>,
     runtime: R,
     /// The batches that still accept calls, by destination and request kind.
-    batches: RefCell<BTreeMap<(ShardAddr, u16), Rc<Batch>>>,
+    batches: RefCell<SortedMap<(ShardAddr, u16), Rc<Batch>>>,
     /// The destinations whose last call failed at another proxy.
-    failures: RefCell<BTreeMap<ShardAddr, String>>,
+    failures: RefCell<SortedMap<ShardAddr, String>>,
 }
 
 impl<R: Runtime> Relay<R> {

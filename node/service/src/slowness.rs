@@ -16,13 +16,13 @@ use crate::session::{Session, only_from};
 use evenkeel_admission::Headroom;
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::{ComparePerformance, Performance};
 use evenkeel_wire::{Frame, decode};
 use measure::Totals;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -108,7 +108,7 @@ impl<D: Disk, R: Runtime> SlownessDetector<D, R> {
             let peers = if is_suspect {
                 self.compare(&own, verdict.reason().is_some()).await
             } else {
-                BTreeMap::new()
+                SortedMap::new()
             };
             // A saturated core sees all its I/O complete late.
             if self.admission.meters.watch.room() != Headroom::None {
@@ -144,7 +144,7 @@ impl<D: Disk, R: Runtime> SlownessDetector<D, R> {
     }
 
     /// Collects the figures of other nodes.
-    async fn compare(&self, own: &Performance, is_slow: bool) -> BTreeMap<NodeId, Performance> {
+    async fn compare(&self, own: &Performance, is_slow: bool) -> SortedMap<NodeId, Performance> {
         let is_lossy = |peer: ShardAddr| loss_to(own, peer.node) >= LOSS_PERCENT_MIN;
         let sampled = self.context.shard.peers_on_distinct_nodes(SAMPLED_PEERS);
         let is_asked = |peer: &ShardAddr| is_slow || sampled.contains(peer) || is_lossy(*peer);

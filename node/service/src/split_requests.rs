@@ -5,6 +5,7 @@ use crate::admission::Admission;
 use crate::rounds::{REPORTS_PHASE, until_phase};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_partition::Partition;
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::{ShardWishes, SplitReason, SplitRequest};
@@ -41,7 +42,7 @@ impl LastRequest {
     /// Whether to send these requests in this round.
     fn is_due(&mut self, requests: &[SplitRequest]) -> bool {
         let partitions: BTreeSet<PartitionId> =
-            requests.iter().map(|split_request| split_request.partition).collect();
+            requests.iter().map(|split_request| split_request.partition).collect_by_insert();
         self.rounds = if partitions == self.partitions { self.rounds.saturating_add(1) } else { 0 };
         self.partitions = partitions;
         !requests.is_empty() && (self.rounds < EAGER_ROUNDS || self.rounds.is_multiple_of(BACKOFF_ROUNDS))

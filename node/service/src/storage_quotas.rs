@@ -6,6 +6,7 @@ use crate::context::ShardContext;
 use crate::rounds::{REPORTS_PHASE, until_phase};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::quotas::quotas;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{ShardAddr, ShardId, TableId};
 use evenkeel_wire::message::{MeasureTables, TableSizes};
 use evenkeel_wire::{Kind, decode};
@@ -40,5 +41,9 @@ async fn tables_over_quota<D: Disk, R: Runtime>(
     }
     let response = context.call_leader(leader, &MeasureTables { names }, Kind::TableSizes).await?;
     let sizes = TableSizes::from(decode::<TableSizes>(&response).ok()?).sizes.into_iter().zip(limits);
-    Some(sizes.filter_map(|(size, limit)| Some(size.filter(|size| size.bytes >= limit)?.table)).collect())
+    Some(
+        sizes
+            .filter_map(|(size, limit)| Some(size.filter(|size| size.bytes >= limit)?.table))
+            .collect_by_insert(),
+    )
 }

@@ -10,6 +10,7 @@ mod totals;
 mod tree_owners;
 
 pub(crate) use backlog::Progress;
+use evenkeel_model::cold::IndirectSort;
 pub(crate) use replay::read_entry;
 pub(crate) use reserves::Overdraft;
 use reserves::Reservations;
@@ -401,10 +402,10 @@ impl Partitions {
         let sealed = self.sealed.iter().filter_map(|&id| self.get(id));
         let listed = sealed.filter(|partition| partition.content.checkpoint().is_some());
         let mut incarnations: Vec<u64> = listed.map(|partition| partition.status.incarnation()).collect();
-        incarnations.sort_unstable();
+        incarnations.sort_indirect();
         let mut partitions: Vec<_> =
             self.unsplit.values().filter_map(|parent| parent.checkpoint().cloned()).collect();
-        partitions.sort_by_key(|checkpoint| checkpoint.id);
+        partitions.sort_indirect_by_key(|checkpoint| checkpoint.id);
         let manifest = Manifest {
             log_frame: 0,
             may_lack_replicas: self.may_lack_replicas,
@@ -504,7 +505,7 @@ impl Partitions {
             return Err(self.orphans.values().min_by_key(|orphan| orphan.id).expect("an orphan exists"));
         }
         let mut list: Vec<_> = self.map.iter_mut().map(|(&id, partition)| partition.recovered(id)).collect();
-        list.sort_by_key(|partition| partition.id);
+        list.sort_indirect_by_key(|partition| partition.id);
         Ok(list)
     }
 }

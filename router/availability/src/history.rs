@@ -3,7 +3,7 @@
 use crate::row::{ReporterKind, WindowRow};
 use crate::tally::{Tally, sum};
 use crate::{WINDOW_S, is_own};
-use std::collections::BTreeMap;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use std::mem::take;
 use std::ops::Range;
 
@@ -49,7 +49,7 @@ pub struct FailedWindow {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Summary {
     /// Availability by subject.
-    pub lines: BTreeMap<Subject, Line>,
+    pub lines: SortedMap<Subject, Line>,
     /// Up to 20 windows with failures, worst first.
     pub costly: Vec<FailedWindow>,
     /// Ranges of complete windows that no canary reported, in Unix seconds.
@@ -62,7 +62,7 @@ pub struct History {
     period_s: Range<u64>,
     /// The current window, and its totals over all reporters so far.
     began_s: u64,
-    window: BTreeMap<Subject, [Tally; 2]>,
+    window: SortedMap<Subject, [Tally; 2]>,
     /// The end of the last window reported by a canary.
     measured_s: u64,
     summary: Summary,
@@ -81,7 +81,7 @@ impl History {
         History {
             period_s: from_s..until_s,
             began_s: from_s,
-            window: BTreeMap::new(),
+            window: SortedMap::new(),
             measured_s: from_s,
             summary: Summary::default(),
         }
@@ -143,7 +143,7 @@ impl History {
             }
         }
         let lost = |window: &FailedWindow| window.tally.lost;
-        costly.sort_by(|one, other| {
+        costly.sort_indirect_by(|one, other| {
             one.share().total_cmp(&other.share()).then_with(|| lost(other).cmp(&lost(one)))
         });
         costly.truncate(WORST_MAX);

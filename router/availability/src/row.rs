@@ -3,6 +3,7 @@
 use crate::tally::{Tally, sum, trimmed};
 use crate::window::{OTHERS, Window};
 use crate::{DAY_S, RETENTION_DAYS, shortened};
+use evenkeel_model::cold::IndirectSort;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -90,7 +91,7 @@ fn top_tables(tables: &BTreeMap<String, [Tally; 2]>) -> BTreeMap<String, [Tally;
         return tables.clone();
     }
     let mut by_rank: Vec<(&String, &[Tally; 2])> = tables.iter().collect();
-    by_rank.sort_by_key(|(_, [reads, writes])| {
+    by_rank.sort_indirect_by_key(|(_, [reads, writes])| {
         (Reverse(reads.failed + writes.failed), Reverse(reads.done + writes.done))
     });
     let mut top_tables = BTreeMap::new();

@@ -2,6 +2,7 @@
 
 use crate::tally::{BUCKETS, Tally, sum};
 use crate::{WINDOW_S, is_own};
+use evenkeel_model::cold::SortedMap;
 use std::collections::BTreeMap;
 
 /// Maximum unreported windows: one day's worth.
@@ -40,7 +41,7 @@ impl Window {
 
 /// A process's unreported windows, by start time.
 #[derive(Clone, Debug, Default)]
-pub struct Windows(BTreeMap<u64, Window>);
+pub struct Windows(SortedMap<u64, Window>);
 
 impl Windows {
     /// The window containing this Unix time. Drops the oldest window if too many are pending.

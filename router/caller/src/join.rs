@@ -13,7 +13,11 @@ pub struct InOrder<F: Future>(VecDeque<Running<F>>);
 
 impl<F: Future> InOrder<F> {
     pub fn new(futures: Vec<F>) -> InOrder<F> {
-        InOrder(futures.into_iter().map(|future| (Box::pin(future), None)).collect())
+        let mut running = VecDeque::with_capacity(futures.len());
+        for future in futures {
+            running.push_back((Box::pin(future), None));
+        }
+        InOrder(running)
     }
 
     /// Runs all futures until the first has ended, and removes it.

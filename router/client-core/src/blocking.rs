@@ -10,7 +10,7 @@ use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io, thread};
+use std::{fmt, io};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -42,13 +42,13 @@ impl Driver {
         let handle = runtime.handle().clone();
         let (wanted, unwanted) = oneshot::channel();
         let run = move || {
-            runtime.block_on(async {
+            evenkeel_tasks::block_on(&runtime, async {
                 // Nothing is ever sent.
                 let _ = unwanted.await;
                 sleep(CLOSE_GRACE).await;
             });
         };
-        thread::Builder::new().name("evenkeel-client".to_owned()).spawn(run).map_err(failed)?;
+        evenkeel_tasks::spawn_thread("evenkeel-client", run).map_err(failed)?;
         Ok(Driver { runtime: handle, _stop: wanted })
     }
 }

@@ -29,6 +29,7 @@ use evenkeel_caller::{
     Caller, CallerState, ClientStatistics, Consistency, Counters, Error, Hedging, Options, PrefetchedRoute,
     Request, RetryBudget,
 };
+use evenkeel_tasks::Task;
 use std::fmt;
 use std::path::Path;
 use std::pin::pin;
@@ -36,7 +37,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::{Notify, Semaphore};
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 /// A client of one cluster. Clones share connections and the route cache. Dropping the last clone stops its tasks and
@@ -185,7 +186,7 @@ impl Client {
 
     fn start_reporter(&self) {
         if self.inner().observed.is_some() {
-            tokio::spawn(run_reporter(self.weak()));
+            evenkeel_tasks::spawn(run_reporter(self.weak()));
         }
     }
 
@@ -474,22 +475,22 @@ impl Owner {
         // A runtime drops its tasks when it shuts down. This second owner then closes the client.
         let sentinel = Owner { inner: inner.clone(), tasks: Vec::new() };
         let mut tasks = vec![
-            tokio::spawn(async move {
+            evenkeel_tasks::spawn(async move {
                 std::future::pending::<()>().await;
                 drop(sentinel);
             }),
-            tokio::spawn(run_discovery(inner.clone())),
-            tokio::spawn(poll_revocations(inner.clone())),
-            tokio::spawn(run_sender(inner.clone())),
+            evenkeel_tasks::spawn(run_discovery(inner.clone())),
+            evenkeel_tasks::spawn(poll_revocations(inner.clone())),
+            evenkeel_tasks::spawn(run_sender(inner.clone())),
         ];
         if inner.detects_isolation() {
-            tasks.push(tokio::spawn(run_isolation_detector(inner.clone())));
+            tasks.push(evenkeel_tasks::spawn(run_isolation_detector(inner.clone())));
         }
         if inner.config.follow_users {
-            tasks.push(tokio::spawn(run_refresher(inner.clone())));
-            tasks.push(tokio::spawn(run_watcher(inner.clone())));
+            tasks.push(evenkeel_tasks::spawn(run_refresher(inner.clone())));
+            tasks.push(evenkeel_tasks::spawn(run_watcher(inner.clone())));
         }
-        Owner { inner, tasks: tasks.iter().map(JoinHandle::abort_handle).collect() }
+        Owner { inner, tasks: tasks.iter().map(Task::abort_handle).collect() }
     }
 
     fn end(&self) {

@@ -301,7 +301,8 @@ impl fmt::Debug for FailoverClient {
 
 impl Regions {
     fn start(all: Vec<Arc<Region>>) -> Regions {
-        let monitor = |region: &Arc<Region>| tokio::spawn(region.clone().monitor(all.clone())).abort_handle();
+        let monitor =
+            |region: &Arc<Region>| evenkeel_tasks::spawn(region.clone().monitor(all.clone())).abort_handle();
         Regions { monitors: all.iter().map(monitor).collect(), all, failovers: AtomicU64::new(0) }
     }
 

@@ -4,10 +4,11 @@ use crate::names::partitions;
 use crate::restorable::{backup_lines, gap_lines, oldest_line, overdue};
 use evenkeel_client_core::health::Restorable;
 use evenkeel_client_core::{ArchiveState, ClusterState, CoreArchive, phrase};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::text::{duration::span, size::size};
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 const NOT_CONFIGURED: &str = "no archive is configured, so there are no backups: see docs/archive.md\n";
 const NOT_STARTED: &str =
@@ -76,7 +77,7 @@ fn handovers(restorable: &Restorable) -> Option<String> {
 
 /// One line per distinct object store error.
 fn failing(kept: &[(ShardAddr, &ArchiveState)], now_ms: u64) -> Vec<String> {
-    let mut reasons: BTreeMap<&str, (BTreeSet<NodeId>, u64)> = BTreeMap::new();
+    let mut reasons: SortedMap<&str, (BTreeSet<NodeId>, u64)> = SortedMap::new();
     for (core, state) in kept {
         let Some(reason) = state.failure.as_deref() else { continue };
         let (nodes, sent_ms) = reasons.entry(reason).or_insert((BTreeSet::new(), now_ms));
@@ -103,7 +104,7 @@ fn unreachable(cores: &[CoreArchive], cluster: &ClusterState) -> Vec<String> {
         node.is_some_and(|node| matches!(node.life, NodeStatus::Down | NodeStatus::Gone))
     };
     let refused = cores.iter().filter_map(|core| Some((core.core.node, core.state.as_ref().err()?)));
-    let reasons: BTreeMap<NodeId, &String> = refused.filter(|(node, _)| !is_down(*node)).collect();
+    let reasons: SortedMap<NodeId, &String> = refused.filter(|(node, _)| !is_down(*node)).collect();
     reasons.into_iter().map(|(node, reason)| format!("  node {node}: {reason}")).collect()
 }
 

@@ -5,6 +5,7 @@ use evenkeel_availability::{
     WindowRow,
 };
 use evenkeel_client_core::{AvailabilityRecord, Client, Error};
+use evenkeel_model::cold::SortedMap;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ type ReadWriteTally = [Tally; 2];
 
 /// A cache of days. A day is immutable once fully reported.
 #[derive(Default)]
-pub struct Days(Mutex<BTreeMap<u64, (u64, Arc<Day>)>>);
+pub struct Days(Mutex<SortedMap<u64, (u64, Arc<Day>)>>);
 
 #[derive(Default)]
 pub struct Day {
@@ -51,7 +52,7 @@ struct WindowCounts {
 struct DayReader {
     now_s: u64,
     /// Applications, and canaries.
-    windows: BTreeMap<u64, [WindowCounts; 2]>,
+    windows: SortedMap<u64, [WindowCounts; 2]>,
     day: Day,
 }
 
@@ -110,7 +111,7 @@ impl Days {
                 return Ok(known.clone());
             }
         }
-        let mut reading = DayReader { now_s, windows: BTreeMap::new(), day: Day::default() };
+        let mut reading = DayReader { now_s, windows: SortedMap::new(), day: Day::default() };
         client.told_of(day, |record| reading.take(record)).await?;
         let read = Arc::new(reading.end());
         days.insert(day, (now_s, read.clone()));
@@ -245,7 +246,7 @@ mod tests {
     #[test]
     fn canaries_are_separate_and_tables_use_the_last_complete_window() {
         let now_s = 3 * WINDOW_S + REPORT_LAG_S - 1;
-        let mut reading = DayReader { now_s, windows: BTreeMap::new(), day: Day::default() };
+        let mut reading = DayReader { now_s, windows: SortedMap::new(), day: Day::default() };
         let event = EventRow::new(EventKind::Node, 7, None, "node 3 was down");
         reading.take(AvailabilityRecord::Event(event));
         for (began_s, done) in [(0, 1), (WINDOW_S, 10), (WINDOW_S, 100), (2 * WINDOW_S, 1000)] {

@@ -3,6 +3,7 @@
 use evenkeel_client_core::encryption::{self, EncryptionState, NodeKeyState, NodeKeys};
 use evenkeel_client_core::{Client, Error};
 use evenkeel_model::NodeId;
+use evenkeel_model::cold::CollectByInsert;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -37,7 +38,7 @@ impl EncryptionReport {
     /// The root keys that are known to be in use.
     pub fn root_keys(&self) -> BTreeSet<&String> {
         let of_archive = self.cluster.archive.iter().flat_map(|archive| &archive.root_keys);
-        self.responses().map(|(_, keys)| &keys.root_key).chain(of_archive).collect()
+        self.responses().map(|(_, keys)| &keys.root_key).chain(of_archive).collect_by_insert()
     }
 
     /// The nodes that still need an old data key.

@@ -9,15 +9,15 @@ mod tables;
 
 use evenkeel_client_core::health::{ReadSamples, SampleReader};
 use evenkeel_client_core::{Client, ClientConfig, Error, NodeAddress, NodeId};
+use evenkeel_model::cold::SortedMap;
 use history::History;
 pub use history::MINUTES_MAX;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tables::Catalogue;
 use tokio::sync::OnceCell;
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::task::AbortHandle;
 use tokio::time::timeout;
 /// How long a response waits for the tasks that it started.
 const REFRESH_WAIT: Duration = Duration::from_millis(400);
@@ -43,7 +43,7 @@ impl Task {
 pub struct Live {
     config: ClientConfig,
     reader: OnceCell<Arc<SampleReader>>,
-    tasks: Mutex<BTreeMap<Task, (Instant, AbortHandle)>>,
+    tasks: Mutex<SortedMap<Task, (Instant, AbortHandle)>>,
     collected: Arc<Mutex<Collected>>,
     catalogue: Arc<Mutex<Catalogue>>,
     /// The origin of the history's times.
@@ -53,9 +53,9 @@ pub struct Live {
 #[derive(Default)]
 struct Collected {
     history: History,
-    cursors: BTreeMap<NodeId, ReadSamples>,
+    cursors: SortedMap<NodeId, ReadSamples>,
     /// Why the last read of a node failed.
-    errors: BTreeMap<u32, String>,
+    errors: SortedMap<u32, String>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -92,7 +92,7 @@ impl Live {
     }
 
     /// Starts the reads that are due, and briefly waits for them and for `other`.
-    async fn refresh(&self, other: Option<JoinHandle<()>>) -> Result<(), Error> {
+    async fn refresh(&self, other: Option<evenkeel_tasks::Task<()>>) -> Result<(), Error> {
         let reader =
             self.reader.get_or_try_init(|| async { SampleReader::new(&self.config).map(Arc::new) }).await?;
         let discoverer = reader.clone();
@@ -118,12 +118,16 @@ impl Live {
         Ok(())
     }
 
-    fn start(&self, task: Task, work: impl Future<Output = ()> + Send + 'static) -> Option<JoinHandle<()>> {
+    fn start(
+        &self,
+        task: Task,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> Option<evenkeel_tasks::Task<()>> {
         let mut tasks = lock(&self.tasks);
         if tasks.get(&task).is_some_and(|(at, last)| at.elapsed() < task.interval() || !last.is_finished()) {
             return None;
         }
-        let handle = tokio::spawn(work);
+        let handle = evenkeel_tasks::spawn(work);
         tasks.insert(task, (Instant::now(), handle.abort_handle()));
         Some(handle)
     }

@@ -5,8 +5,8 @@ use evenkeel_client_core::health::{
     FailingJob, PanicReport, PreparedTransaction, Problems, ReplicaCondition, ReplicaProblem,
 };
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::SortedMap;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 /// The job kind under which nodes report clock problems.
 const CLOCK: &str = "clock";
@@ -48,13 +48,13 @@ pub(crate) fn findings(problems: &Problems) -> Vec<Finding> {
 
 /// One finding per node.
 fn full_disks(problems: &Problems) -> Vec<Finding> {
-    let mut nodes: BTreeMap<u32, BTreeMap<_, &str>> = BTreeMap::new();
+    let mut nodes: SortedMap<u32, SortedMap<_, &str>> = SortedMap::new();
     for job in &problems.jobs {
         if let Some(directory) = job.full_directory() {
             nodes.entry(job.place.node.0).or_default().insert(job.place.shard.0, directory);
         }
     }
-    let finding = |(node, shards): (u32, BTreeMap<_, &str>)| {
+    let finding = |(node, shards): (u32, SortedMap<_, &str>)| {
         let shards: Vec<String> =
             shards.iter().map(|(shard, directory)| format!("shard {shard} ({directory})")).collect();
         let evidence = format!("node {node}: the disk is full for {}", shards.join(", "));
@@ -110,7 +110,7 @@ fn grouped<'a, T, K: PartialEq>(
 
 /// The start of a line about these partitions, such as "partitions 3, 4 of table orders: ". Empty without any.
 fn subject(problems: &Problems, partitions: impl IntoIterator<Item = PartitionId>) -> String {
-    let mut tables: BTreeMap<Option<&str>, Vec<String>> = BTreeMap::new();
+    let mut tables: SortedMap<Option<&str>, Vec<String>> = SortedMap::new();
     partitions.into_iter().for_each(|id| tables.entry(problems.table(id)).or_default().push(id.to_string()));
     let describe = |(table, ids): (Option<&str>, Vec<String>)| {
         let noun = if ids.len() == 1 { "partition" } else { "partitions" };

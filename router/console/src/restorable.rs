@@ -1,6 +1,7 @@
 //! The tables' newest restorable times and backups, as `status` and the console show them.
 
 use evenkeel_client_core::health::{NewestBackup, Restorable, RestorableTable};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::text::duration::span;
 use evenkeel_model::time::time_text;
 use serde_json::{Value, json};
@@ -50,7 +51,7 @@ pub fn backup_lines(restorable: &Restorable) -> Vec<String> {
         format!("table {}: {backup}, {comparison}", table.name)
     };
     let mut tables: Vec<&RestorableTable> = restorable.tables.iter().collect();
-    tables.sort_by_key(|table| table.newest_backup);
+    tables.sort_indirect_by_key(|table| table.newest_backup);
     let mut lines: Vec<String> = tables.iter().take(TABLES_LISTED_MAX).map(line).collect();
     if let more @ 1.. = tables.len() - lines.len() {
         lines.push(format!("{more} more tables; `--output json` lists the backups of all"));

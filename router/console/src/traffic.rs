@@ -2,6 +2,7 @@
 
 use evenkeel_client_core::health::recent_details;
 use evenkeel_client_core::{Client, ClusterState};
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use evenkeel_process::samples::{Detail, Hazards, Rates, Sample, Source};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ pub enum Subject {
 #[derive(Debug, Default)]
 pub struct Traffic {
     /// Numbers of requests, not rates.
-    pub requests: BTreeMap<Subject, Rates>,
+    pub requests: SortedMap<Subject, Rates>,
     pub denied: f32,
     /// By table.
     pub stream_lag_ms: BTreeMap<String, u64>,
@@ -25,9 +26,9 @@ pub struct Traffic {
     pub router_silent_ms: Option<u64>,
     pub routers_without_archive: BTreeSet<String>,
     /// Each router with an issuer of which it has no signing keys.
-    pub missing_issuer_keys: BTreeSet<(String, String)>,
+    pub missing_issuer_keys: SortedSet<(String, String)>,
     /// By node id.
-    pub hazards: BTreeMap<u32, Hazards>,
+    pub hazards: SortedMap<u32, Hazards>,
 }
 
 impl Traffic {
@@ -39,10 +40,10 @@ impl Traffic {
     /// Adds up encoded details. Several nodes keep each sample of a router.
     pub fn of(details: &[String]) -> Traffic {
         let samples = details.iter().filter_map(|json| evenkeel_json::from_str::<Sample<Detail>>(json).ok());
-        let distinct: BTreeMap<_, _> =
+        let distinct: SortedMap<_, _> =
             samples.map(|sample| ((sample.source.clone(), sample.sequence), sample)).collect();
         // Only the last sample of each source counts for this.
-        let silences: BTreeMap<_, _> =
+        let silences: SortedMap<_, _> =
             distinct.iter().map(|((source, _), sample)| (source, sample.figures.router_silent_ms)).collect();
         let mut traffic =
             Traffic { router_silent_ms: silences.into_values().flatten().min(), ..Traffic::default() };

@@ -4,6 +4,7 @@ use crate::facts::Facts;
 use crate::findings::{Finding, Severity, findings};
 use crate::json_view::{is_unreplicated, present};
 use evenkeel_client_core::health::WaitCause;
+use evenkeel_model::cold::IndirectSort;
 use serde::Serialize;
 use std::cmp::Reverse;
 
@@ -25,7 +26,7 @@ pub struct Verdict {
 
 pub fn verdict(facts: &Facts) -> Verdict {
     let mut findings = findings(facts);
-    findings.sort_by_key(|finding| Reverse(finding.severity));
+    findings.sort_indirect_by_key(|finding| Reverse(finding.severity));
     let (urgency, says) = match findings.first() {
         Some(Finding { severity: Severity::Critical, summary, .. }) => (Urgency::Now, summary.clone()),
         Some(Finding { severity: Severity::Warning, summary, .. }) => (Urgency::Soon, summary.clone()),

@@ -6,6 +6,7 @@ use crate::abbreviation::{QUOTE_BYTES_MAX, abbreviated, listed};
 use crate::decode::{BATCH_TAG, Flag, TOO_DEEP, VALIDATION_TAG, VERBATIM_TAG};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::limits::{
     ATTRIBUTE_NAME_BYTES_MAX, ITEM_BYTES_MAX, NESTING_LEVELS_MAX, NESTING_LEVELS_READ_MAX,
 };
@@ -13,7 +14,6 @@ use evenkeel_model::{Attribute, AttributeValue, Attributes, Number};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::fmt;
 
 const EMPTY: &str = "Supplied AttributeValue is empty, must contain exactly one of the supported datatypes";
@@ -376,7 +376,7 @@ fn sorted_set<T: Ord + Clone, E: Error>(sent: Vec<T>, fault: impl Fn(&[T]) -> St
 
 /// Orders members like DynamoDB's duplicate error: sorted up to the duplicate, then as sent.
 fn error_order<T: Ord>(sent: &[T]) -> Vec<&T> {
-    let mut read = BTreeSet::new();
+    let mut read = SortedSet::new();
     let count = sent.iter().take_while(|member| read.insert(*member)).count();
     read.into_iter().chain(&sent[count..]).collect()
 }

@@ -10,9 +10,10 @@ use crate::error::{ApiError, ValidationKind};
 use crate::expression::{KeyComparison, KeyCondition, Projection};
 use evenkeel_expression::{Action, Comparator, Condition, Logic, Operand, Path, SetOperand, Test, Update};
 use evenkeel_model::AttributeValue;
+use evenkeel_model::cold::SortedMap;
 use serde::Deserialize;
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -24,7 +25,7 @@ pub struct ConditionJson {
     attribute_value_list: Option<Vec<JsonValue>>,
 }
 
-pub type ConditionsJson = BTreeMap<String, ConditionJson>;
+pub type ConditionsJson = SortedMap<String, ConditionJson>;
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -266,7 +267,7 @@ fn test(
 ///
 /// # Errors
 /// DynamoDB's messages for actions and values that do not fit together.
-pub fn update(updates: BTreeMap<String, UpdateJson>) -> Result<Update, ApiError> {
+pub fn update(updates: SortedMap<String, UpdateJson>) -> Result<Update, ApiError> {
     let mut update = Update::default();
     for (name, UpdateJson { action, value }) in updates {
         let path = attribute(&name)?;

@@ -12,6 +12,7 @@ use crate::event::{Consistency, Image, Request};
 use crate::history::Operation;
 use crate::model::{Answer, Claim, INITIAL};
 use crate::search::{Budget, SearchResult, Span, search};
+use evenkeel_model::cold::IndirectSort;
 use std::fmt;
 
 /// Maximum operations shown from the end of an order.
@@ -50,7 +51,7 @@ pub(crate) fn explain(operations: &[&Operation], spans: &[Span], limits: Limits)
     let until = spans[culprit].ended.unwrap_or(u64::MAX);
     let core = Contradiction::of(cut(spans, &ends, failing), until).reduce(&mut budget);
     let mut core: Vec<_> = core.into_iter().map(|index| operations[index].clone()).collect();
-    core.sort_by_key(|operation| operation.invoked);
+    core.sort_indirect_by_key(|operation| operation.invoked);
     Explanation {
         key: operations[culprit].key.to_string(),
         operations: operations.len(),
@@ -63,7 +64,7 @@ pub(crate) fn explain(operations: &[&Operation], spans: &[Span], limits: Limits)
 /// The completed operations, by response time.
 fn by_end(spans: &[Span]) -> Vec<usize> {
     let mut ends: Vec<_> = (0..spans.len()).filter(|&index| spans[index].ended.is_some()).collect();
-    ends.sort_by_key(|&index| (spans[index].ended, spans[index].invoked));
+    ends.sort_indirect_by_key(|&index| (spans[index].ended, spans[index].invoked));
     ends
 }
 

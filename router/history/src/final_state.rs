@@ -6,11 +6,11 @@
 
 use crate::event::{Consistency, Image, Outcome, Request};
 use crate::history::{History, Operation};
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 use std::fmt;
 
 /// The content of each key at the end. Keys that are not named hold nothing.
-pub type FinalState = BTreeMap<String, Image>;
+pub type FinalState = SortedMap<String, Image>;
 
 /// The client whose reads stand for the final state.
 pub const FINAL_CLIENT: u64 = u64::MAX;

@@ -4,6 +4,7 @@
 //! client, and with an outcome valid for its kind. Other events are rejected when added.
 
 use crate::event::{Event, Outcome, Request};
+use evenkeel_model::cold::IndirectSort;
 use std::collections::HashMap;
 use std::rc::Rc;
 
@@ -160,7 +161,7 @@ impl History {
                 events.push((time, true, Event::Respond { time, client, id, outcome }));
             }
         }
-        events.sort_by_key(|(time, ends, _)| (*time, *ends));
+        events.sort_indirect_by_key(|(time, ends, _)| (*time, *ends));
         events.into_iter().map(|(_, _, event)| event).collect()
     }
 

@@ -5,7 +5,7 @@
 
 use crate::event::{Consistency, Image, Outcome, Request};
 use crate::history::{History, Operation};
-use std::collections::{BTreeMap, BTreeSet};
+use evenkeel_model::cold::{IndirectSort, SortedMap, SortedSet};
 use std::fmt;
 
 /// A read of a value that was never written.
@@ -54,7 +54,7 @@ pub fn unwritten(history: &History) -> Vec<UnwrittenRead> {
     let of_key = |key: &std::rc::Rc<str>| {
         let mut events: Vec<_> = history.of_key(key).collect();
         // Sort writes by invocation and reads by response: a read can see any write that started before it ended.
-        events.sort_by_key(|operation| {
+        events.sort_indirect_by_key(|operation| {
             if operation.request.writes() {
                 (operation.invoked, false)
             } else {
@@ -78,7 +78,7 @@ pub fn unwritten(history: &History) -> Vec<UnwrittenRead> {
 /// Numbers that may have been chosen.
 #[derive(Default)]
 struct Written {
-    exactly: BTreeSet<i64>,
+    exactly: SortedSet<i64>,
     /// Whether the result of an increment is not known.
     open: bool,
     /// The most that all increments together can subtract.
@@ -125,7 +125,7 @@ pub fn non_monotonic(history: &History) -> Vec<NonMonotonicRead> {
     for key in history.keys() {
         let operations: Vec<_> = history.of_key(&key).collect();
         let ages = Ages::of(&operations);
-        let mut sessions: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
+        let mut sessions: SortedMap<u64, Vec<&Operation>> = SortedMap::new();
         for operation in operations.into_iter().filter(|operation| in_session(operation)) {
             sessions.entry(operation.client).or_default().push(operation);
         }
@@ -158,7 +158,7 @@ fn backward(reads: &[&Operation], ages: &Ages) -> Vec<NonMonotonicRead> {
 
 /// For each image of a key, the span from the first invocation to the last response of the writes that produce it.
 struct Ages {
-    spans: BTreeMap<Image, (u64, u64)>,
+    spans: SortedMap<Image, (u64, u64)>,
     /// The same for increments without a known result, which can make any number.
     any: Option<(u64, u64)>,
 }
@@ -166,7 +166,8 @@ struct Ages {
 impl Ages {
     fn of(operations: &[&Operation]) -> Ages {
         // A key is initially absent.
-        let mut ages = Ages { spans: BTreeMap::from([(Image::Absent, (0, 0))]), any: None };
+        let mut ages = Ages { spans: SortedMap::new(), any: None };
+        ages.spans.insert(Image::Absent, (0, 0));
         for write in operations.iter().filter(|operation| operation.may_have_written()) {
             let span = (write.invoked, write.ended().unwrap_or(u64::MAX));
             match (write.request, write.outcome()) {

@@ -48,7 +48,7 @@ impl Connection {
     pub async fn open_http2(authority: &str) -> Result<Connection> {
         let stream = TokioIo::new(connect(authority).await?);
         let (sender, driver) = http2::handshake(TokioExecutor::new(), stream).await.map_err(Error::other)?;
-        tokio::spawn(driver);
+        evenkeel_tasks::spawn(driver);
         Ok(Connection(Sender::Http2(sender)))
     }
 
@@ -132,7 +132,7 @@ pub(crate) async fn handshake(
 ) -> Result<Connection> {
     let (sender, driver) = http1::handshake(TokioIo::new(stream)).await.map_err(Error::other)?;
     // The task ends with the sender, and reports its errors to the request in flight.
-    tokio::spawn(driver);
+    evenkeel_tasks::spawn(driver);
     Ok(Connection(Sender::Http1(sender)))
 }
 

@@ -28,7 +28,7 @@ pub fn guard(listen: SocketAddr, users: UserSource) -> Option<Guard> {
         if let Some(event) = result.err().and_then(|denied| denial(visit, denied)) {
             queue.push(event);
             // On the web server's runtime, which calls the guard.
-            delivery.call_once(|| drop(tokio::spawn(deliver(queue.clone(), users.clone()))));
+            delivery.call_once(|| drop(evenkeel_tasks::spawn(deliver(queue.clone(), users.clone()))));
         }
         result
     };

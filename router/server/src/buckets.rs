@@ -13,14 +13,14 @@ pub async fn reaches_archive(archive: &Archive, bucket: &str, keys: Vec<String>)
     let Some(bucket) = section.bucket(bucket) else { return false };
     let (url, cluster) = (section.url.clone(), archive.cluster.to_string());
     // A network file system may hang.
-    tokio::task::spawn_blocking(move || overlaps(&url, &cluster, &bucket.url, &keys)).await.unwrap_or(true)
+    evenkeel_tasks::spawn_blocking(move || overlaps(&url, &cluster, &bucket.url, &keys)).await.unwrap_or(true)
 }
 
 /// Whether a bucket is a directory that does not exist. A listing does not distinguish that from an empty one.
 pub async fn is_missing_directory(archive: &Archive, bucket: &str) -> bool {
     let Some(bucket) = archive.shared.section.bucket(bucket) else { return false };
     let is_missing = move || bucket.url.strip_prefix("file://").is_some_and(|path| !Path::new(path).is_dir());
-    tokio::task::spawn_blocking(is_missing).await.unwrap_or(true)
+    evenkeel_tasks::spawn_blocking(is_missing).await.unwrap_or(true)
 }
 
 fn overlaps(archive_url: &str, cluster: &str, bucket_url: &str, keys: &[String]) -> bool {

@@ -215,7 +215,7 @@ async fn serve_accepted<A: Handler>(
             let (socket, session) = stream.get_ref();
             let peer = socket.peer().clone();
             if session.alpn_protocol() == Some(b"h2") {
-                let stream = Rewound { unread: Bytes::new(), charge: None, stream };
+                let stream = Rewound { unread: Bytes::new(), charge: None, stream: Box::new(stream) };
                 return Box::pin(http2::serve(stream, &peer, answerer, timeouts, stop)).await;
             }
             serve_http(peer, stream, answerer, timeouts, stop).await
@@ -254,7 +254,7 @@ async fn serve_http<A: Handler>(
         return None;
     };
     let is_http2 = unread.starts_with(http2::PREFACE_START);
-    let stream = Rewound { unread, charge: Some(charge), stream };
+    let stream = Rewound { unread, charge: Some(charge), stream: Box::new(stream) };
     if is_http2 {
         Box::pin(http2::serve(stream, &peer, answerer, timeouts, stop)).await
     } else {

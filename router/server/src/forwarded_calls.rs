@@ -12,18 +12,18 @@ use evenkeel_client_core::forwarded_calls::{CallOutcome, ForwardCall, finish, in
 use evenkeel_dynamodb::operation::Region;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 use evenkeel_http_parser::Header;
+use evenkeel_tasks::TaskSet;
 use hyper::{Method, Uri, Version};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 const CONCURRENT_CALLS_MAX: usize = 8;
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 
 /// Serves calls until the router stops.
 pub async fn serve(front: Rc<Frontend>, stop: watch::Receiver<bool>) {
-    let (mut settings, mut running) = (front.client.watch_security(), JoinSet::new());
+    let (mut settings, mut running) = (front.client.watch_security(), TaskSet::default());
     while !*stop.borrow() {
         let pairings = settings.borrow_and_update().pairings().clone();
         let Some(region) = pairings.name().filter(|_| pairings.peers.values().any(|peer| peer.forwarding))
@@ -38,7 +38,7 @@ pub async fn serve(front: Rc<Frontend>, stop: watch::Receiver<bool>) {
         }
         match take(&front.client).await {
             Ok(Some(request)) => {
-                drop(running.spawn_local(respond(front.clone(), region.to_owned(), request)))
+                running.spawn_local(respond(front.clone(), region.to_owned(), request));
             }
             Ok(None) => {}
             Err(error) => {

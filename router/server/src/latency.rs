@@ -4,6 +4,7 @@ use crate::metric_table::{REQUEST_DURATION, STALL, WORKER_DURATION};
 use evenkeel_availability::{BUCKETS_US, bucket};
 use evenkeel_dynamodb::Operation;
 use evenkeel_host::histogram::BOUNDS_US;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_process::samples::{LATENCY_BUCKETS, bucket_start_us, latency_bucket};
 use evenkeel_process::{Histogram, HistogramHandle, HistogramSnapshot};
 use metrics::Label;
@@ -31,7 +32,7 @@ static BOUNDS: LazyLock<Vec<Latency>> = LazyLock::new(|| {
     let availability = BUCKETS_US.map(|bound_us| bound_us * 1000 + 999);
     let console = (0..LATENCY_BUCKETS).map(|bucket| bucket_start_us(bucket) as u64 * 1000 - 1);
     let mut bounds: Vec<u64> = console.chain(prometheus).chain(availability).chain([u64::MAX]).collect();
-    bounds.sort_unstable();
+    bounds.sort_indirect();
     bounds.into_iter().map(Latency::on_each_scale).collect()
 });
 

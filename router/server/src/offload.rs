@@ -13,9 +13,12 @@ use evenkeel_model::compact;
 use evenkeel_model::limits::EXPRESSION_BYTES_MAX;
 use memchr::{memchr2_iter, memmem};
 use std::any::Any;
+use std::marker::PhantomData;
 use std::ops::Deref;
 use std::panic::resume_unwind;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use tokio::runtime::Handle;
 
 /// Maximum bytes handled inline; they take a few hundred microseconds.
@@ -131,10 +134,21 @@ pub async fn sized<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + S
 }
 
 /// Runs work on a thread of the pool, with the memory for this many bytes.
-pub async fn on_pool<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
+pub fn on_pool<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> OnPool<T> {
     // Erased, so that tokio's task code is compiled once.
-    let done = Box::pin(run_erased(bytes, Box::new(|| Box::new(work())))).await;
-    *done.downcast().expect("the work returns this type")
+    OnPool(Box::pin(run_erased(bytes, Box::new(|| Box::new(work())))), PhantomData)
+}
+
+/// The future of [`on_pool`].
+pub struct OnPool<T>(Pin<Box<dyn Future<Output = Box<dyn Any + Send>> + Send>>, PhantomData<fn() -> T>);
+
+impl<T: 'static> Future for OnPool<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let done = ready!(self.0.as_mut().poll(context));
+        Poll::Ready(*done.downcast().expect("the work returns this type"))
+    }
 }
 
 async fn run_erased(

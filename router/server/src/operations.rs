@@ -115,6 +115,10 @@ impl Call<'_> {
     /// Opens a table for an item request, using `hint` for the key. The look-up and later work on the table share one
     /// operation timeout.
     async fn open(&self, name: &str, hint: impl Fn() -> KeyHint) -> Result<OpenTable, ApiError> {
+        self.open_erased(name, &hint).await
+    }
+
+    async fn open_erased(&self, name: &str, hint: &dyn Fn() -> KeyHint) -> Result<OpenTable, ApiError> {
         let missed = |error: Error| {
             if error.blame() != Blame::Application {
                 self.subject.unopened.borrow_mut().push(name.to_owned());
@@ -122,10 +126,10 @@ impl Call<'_> {
             unopened(error)
         };
         let own = self.client.for_one_request();
-        let (mut client, mut table) = own.open_table(name, &hint).await.map_err(missed)?;
+        let (mut client, mut table) = own.open_table(name, hint).await.map_err(missed)?;
         if table.status != TableStatus::Active {
             // It may have just become active.
-            (client, table) = own.surely().open_table(name, &hint).await.map_err(missed)?;
+            (client, table) = own.surely().open_table(name, hint).await.map_err(missed)?;
         }
         match table.status {
             TableStatus::Active => {

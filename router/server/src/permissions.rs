@@ -7,6 +7,28 @@ use evenkeel_policy::{Origin, Policies, Principal, Resource};
 use std::cell::Cell;
 use std::sync::Arc;
 
+/// The [`TableAccess`] of any request. It is erased, so that authorization is compiled once for all operations.
+pub trait AnyAccess {
+    /// Its first table that is `wanted`.
+    fn find_table(&self, wanted: &dyn Fn(&str) -> bool) -> Option<&str>;
+    fn source_table(&self) -> Option<&str>;
+    fn reveals_item(&self) -> bool;
+}
+
+impl<T: TableAccess> AnyAccess for T {
+    fn find_table(&self, wanted: &dyn Fn(&str) -> bool) -> Option<&str> {
+        self.tables().find(|table| wanted(table))
+    }
+
+    fn source_table(&self) -> Option<&str> {
+        self.source()
+    }
+
+    fn reveals_item(&self) -> bool {
+        self.returns_item()
+    }
+}
+
 pub struct Signer {
     /// The session, if a role signed.
     pub session: Option<Arc<crate::sts::RoleSession>>,
@@ -55,18 +77,19 @@ impl Caller<'_> {
     ///
     /// # Errors
     /// An AccessDeniedException that names the first denied table.
-    pub fn check(
-        &self,
-        operation: Operation,
-        region: &str,
-        request: &impl TableAccess,
-    ) -> Result<(), ApiError> {
+    pub fn check(&self, operation: Operation, region: &str, request: &dyn AnyAccess) -> Result<(), ApiError> {
         let Some(Signer { user, rights, .. }) = &self.signer else { return Ok(()) };
-        let source = request.source().map(|table| (table, Rule::Requires(Permission::Read)));
-        let mut named = source.into_iter().chain(request.tables().map(|table| (table, operation.rule())));
-        let returns_item = request.returns_item();
-        let lacks = |(table, rule)| Some((table, missing(rights, rule, table, returns_item)?));
-        let Some((table, lacks)) = named.find_map(lacks) else { return Ok(()) };
+        let returns_item = request.reveals_item();
+        let lacking = |table: &str, rule: Rule| missing(rights, rule, table, returns_item);
+        let of_source = request.source_table().and_then(|table| {
+            let lacks = lacking(table, Rule::Requires(Permission::Read))?;
+            Some((table, lacks))
+        });
+        let denied = of_source.or_else(|| {
+            let table = request.find_table(&|table| lacking(table, operation.rule()).is_some())?;
+            Some((table, lacking(table, operation.rule())?))
+        });
+        let Some((table, lacks)) = denied else { return Ok(()) };
         let reason = format!("because the user lacks {lacks}");
         self.deny(ApiError::access_denied(user, operation.name(), region, Resource::Table(table), &reason))
     }

@@ -261,7 +261,7 @@ impl RouterHandle {
         let name = format!("router-{}", worker.index);
         // The receiver of the report is gone only if another worker failed.
         let run = move || worker.run(|result| drop(report.send(result)));
-        let thread = std::thread::Builder::new().name(name).spawn(run).map_err(StartError::Thread)?;
+        let thread = evenkeel_tasks::spawn_thread(&name, run).map_err(StartError::Thread)?;
         self.threads.push(thread);
         Ok(())
     }

@@ -9,6 +9,7 @@ use crate::latency::Latency;
 use crate::metric_table::LOST;
 use evenkeel_availability::{Tally, is_own};
 use evenkeel_client_core::health::SampleWriter;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_process::samples::{Detail, INTERVAL, LATENCY_BUCKETS, Rates, Sample, Source, Summary};
 use missing_retries::MissingRetries;
 use std::cell::{Cell, RefCell};
@@ -135,7 +136,7 @@ impl Activity {
 
 /// Summaries that no node has stored, by the end of their interval. Details expire too soon to be kept.
 #[derive(Default)]
-struct Backlog(RefCell<BTreeMap<Instant, Sample<Summary>>>);
+struct Backlog(RefCell<SortedMap<Instant, Sample<Summary>>>);
 
 impl Backlog {
     /// Sends a sample and then the backlog, one at a time, until an attempt fails.
@@ -182,7 +183,7 @@ pub async fn run(front: Rc<Frontend>, name: String, activity: Arc<Mutex<Activity
         let detail = Sample::encode(&source, sequence, span, detail);
         let (front, writer, backlog) = (front.clone(), writer.clone(), backlog.clone());
         // An attempt that times out must not delay the next sample.
-        tokio::task::spawn_local(async move {
+        evenkeel_tasks::spawn_local(async move {
             let send = async |summary, detail| writer.send(&front.client, summary, detail).await;
             backlog.deliver(sampled_at, summary, detail, send).await;
         });

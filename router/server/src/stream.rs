@@ -3,6 +3,7 @@
 use crate::account::{Account, Charge, Purpose};
 use crate::lag::{ResponseWatch, Verdict};
 use bytes::Bytes;
+use evenkeel_process::https::Duplex;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
@@ -213,14 +214,14 @@ impl AsyncWrite for TimeoutStream {
 }
 
 /// A stream that first yields bytes that were already read from it.
-pub struct Rewound<S> {
+pub struct Rewound {
     pub unread: Bytes,
     /// Pays for those bytes until they are read.
     pub charge: Option<Charge>,
-    pub stream: S,
+    pub stream: Box<dyn Duplex>,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Rewound<S> {
+impl AsyncRead for Rewound {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -240,7 +241,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Rewound<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Rewound<S> {
+impl AsyncWrite for Rewound {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

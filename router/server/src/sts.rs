@@ -20,12 +20,12 @@ use bytes::Bytes;
 use evenkeel_audit::{Event, Identity, Outcome, Source};
 use evenkeel_authentication::{RequestHead, Session};
 use evenkeel_model::catalogue::is_user_name;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::time::time_text;
 use evenkeel_policy::{ASSUME_ROLE, CompiledRole, Context, Origin, ROLE_PREFIX, TAG_SESSION, WebIdentity};
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use xml::{StsError, element, fields};
@@ -75,7 +75,7 @@ pub struct StsCall<'a> {
     pub now_s: i64,
 }
 
-type Parameters<'a> = BTreeMap<Cow<'a, str>, Cow<'a, str>>;
+type Parameters<'a> = SortedMap<Cow<'a, str>, Cow<'a, str>>;
 
 impl StsCall<'_> {
     /// Returns `None` for a request without an action.

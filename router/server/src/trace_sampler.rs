@@ -80,7 +80,7 @@ impl TraceSampler {
     pub fn keep(&self, client: &Client, traced: TracedRequest) {
         let Some(trace) = traced.kept() else { return };
         let (client, name) = (client.clone(), self.name.clone());
-        tokio::task::spawn_local(async move {
+        evenkeel_tasks::spawn_local(async move {
             if let Err(error) = client.keep_trace(&trace, &name).await {
                 tracing::debug!(%error, "cannot store a request trace");
             }

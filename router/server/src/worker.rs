@@ -38,7 +38,6 @@ use socket2::{Domain, Protocol, Socket, Type};
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -154,7 +153,7 @@ impl Worker {
             tokio::time::sleep(BACKLOG_WAIT_MAX).await;
             accept(listener, self.stop.clone(), |stream| {
                 let (https, slots) = (self.https.clone(), self.slots.clone());
-                spawn_background(connection::serve(
+                evenkeel_tasks::spawn_local(connection::serve(
                     stream,
                     https,
                     handler.clone(),
@@ -206,32 +205,32 @@ impl Worker {
             injector: self.injector,
             is_secure: self.https.is_some(),
         });
-        spawn_background(report(
+        evenkeel_tasks::spawn_local(report(
             self.index,
             front.clone(),
             self.pulse,
             self.windows.clone(),
             self.activity.clone(),
         ));
-        spawn_background(watch_stalls(self.index));
-        spawn_background(renew_shares(front.clone()));
-        spawn_background(release_deleted_tables(front.clone()));
-        spawn_background(run_audit(front.clone()));
+        evenkeel_tasks::spawn_local(watch_stalls(self.index));
+        evenkeel_tasks::spawn_local(renew_shares(front.clone()));
+        evenkeel_tasks::spawn_local(release_deleted_tables(front.clone()));
+        evenkeel_tasks::spawn_local(run_audit(front.clone()));
         if let Some(reporter) = self.reporter.clone() {
-            spawn_background(sampler::run(front.clone(), reporter.name.clone(), self.activity));
+            evenkeel_tasks::spawn_local(sampler::run(front.clone(), reporter.name.clone(), self.activity));
             let (front, windows) = (front.clone(), self.windows.clone());
-            spawn_background(async move { front.client.tell_windows(&windows, &reporter).await });
+            evenkeel_tasks::spawn_local(async move { front.client.tell_windows(&windows, &reporter).await });
         }
         if self.index == 0 {
             if let Some(key) = &self.key {
                 for issuer in front.issuers.all() {
-                    spawn_background(issuer.refresh_loop(front.client.clone(), key.clone()));
+                    evenkeel_tasks::spawn_local(issuer.refresh_loop(front.client.clone(), key.clone()));
                 }
             }
-            spawn_background(forwarded_calls::serve(front.clone(), self.stop.clone()));
+            evenkeel_tasks::spawn_local(forwarded_calls::serve(front.clone(), self.stop.clone()));
             let (front, https, mut stop) = (front.clone(), self.https.clone(), self.stop.clone());
             probe_once(&front.health, &front.client, &front.access, https.as_ref()).await;
-            spawn_background(async move {
+            evenkeel_tasks::spawn_local(async move {
                 tokio::select! {
                     () = probe(&front.health, &front.client, &front.access, https.as_ref()) => {}
                     _ = stop.wait_for(|stop| *stop) => {}
@@ -243,7 +242,7 @@ impl Worker {
         accept(listener, self.stop.clone(), |stream| {
             let (https, front, slots) = (self.https.clone(), front.clone(), self.slots.clone());
             let (stop, drained) = (self.stop.clone(), drained.clone());
-            tokio::task::spawn_local(connection::serve(stream, https, front, slots, stop, drained));
+            evenkeel_tasks::spawn_local(connection::serve(stream, https, front, slots, stop, drained));
         })
         .await;
         drop(drained);
@@ -325,11 +324,6 @@ async fn report(
             }
         }
     }
-}
-
-/// Spawns an erased task, so that tokio's task code is compiled once.
-fn spawn_background(task: impl Future<Output = ()> + 'static) {
-    tokio::task::spawn_local(Box::pin(task) as Pin<Box<dyn Future<Output = ()>>>);
 }
 
 #[cfg(test)]

@@ -17,12 +17,12 @@ use evenkeel_authentication::SealingKey;
 use evenkeel_availability::{CANARY_TABLE, Reporter, Tally, Windows, bucket};
 use evenkeel_client_core::{Client, ClientTls, Error, now_s};
 use evenkeel_process::Liveness;
+use evenkeel_tasks::TaskSet;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -181,7 +181,7 @@ impl Canary {
 
     /// Sends probes at a fixed rate, regardless of latency.
     async fn probe(self: &Rc<Self>) {
-        let (mut in_flight, mut next) = (JoinSet::new(), tokio::time::Instant::now());
+        let (mut in_flight, mut next) = (TaskSet::default(), tokio::time::Instant::now());
         for number in 0.. {
             sleep_until(next).await;
             while in_flight.try_join_next().is_some() {}

@@ -3,9 +3,9 @@
 use crate::metric_table::{ALARMS_LOST, ATTEMPTS, DURATION, REQUESTS, WRONG_ANSWERS};
 use crate::scrape::Samples;
 use evenkeel_availability::READS;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_process::{Histogram, HistogramHandle, Metric};
 use metrics::Label;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ type Labels = Vec<(&'static str, String)>;
 /// Counters, by metric and labels.
 #[derive(Debug)]
 pub struct Counters {
-    counts: BTreeMap<(&'static str, Labels), u64>,
+    counts: SortedMap<(&'static str, Labels), u64>,
     latency: Histogram,
     latency_handle: HistogramHandle,
 }
@@ -27,7 +27,7 @@ impl Counters {
     /// Initializes all known series to 0, so that the first failure is an increase.
     pub fn new() -> Counters {
         let mut counters = Counters {
-            counts: BTreeMap::new(),
+            counts: SortedMap::new(),
             latency: Histogram::default(),
             latency_handle: HistogramHandle::new(DURATION, &[]),
         };

@@ -37,7 +37,7 @@ impl Endpoints {
     ) -> Vec<Samples> {
         let ask = |target: &String| {
             let (target, settings, authorities) = (target.clone(), settings.clone(), authorities.to_vec());
-            tokio::spawn(async move { scrape(&target, &settings, authorities).await })
+            evenkeel_tasks::spawn(async move { scrape(&target, &settings, authorities).await })
         };
         let scrapes: Vec<_> = settings.watch.iter().map(ask).collect();
         let (mut seen, old_errors) = (Vec::new(), mem::take(&mut self.silent));

@@ -3,8 +3,9 @@
 use evenkeel_availability::{EventKind, EventRow, RETENTION_DAYS};
 use evenkeel_client_core::{Client, ClusterState, Error, NodeState};
 use evenkeel_model::NodeStatus;
+use evenkeel_model::cold::SortedMap;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Queue limit; the oldest events are dropped first.
 const WAITING_MAX: usize = 100;
@@ -16,7 +17,7 @@ const ROUNDED_S: u64 = 10;
 pub struct Events {
     waiting: RefCell<VecDeque<EventRow>>,
     /// Open outage events, keyed by text.
-    down: RefCell<BTreeMap<String, EventRow>>,
+    down: RefCell<SortedMap<String, EventRow>>,
 }
 
 impl Events {

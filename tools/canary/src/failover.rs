@@ -87,7 +87,7 @@ impl Canary {
         }
         // The regions' in-flight limits bound the number of these tasks.
         let canary = self.clone();
-        tokio::task::spawn_local(async move {
+        evenkeel_tasks::spawn_local(async move {
             let mut tally = local;
             for region in &canary.regions {
                 tally.repeated += 1;

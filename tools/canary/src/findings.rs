@@ -6,8 +6,8 @@ use evenkeel_client_core::health::probe;
 use evenkeel_console::facts::FactReader;
 use evenkeel_console::findings::{Finding, findings};
 use evenkeel_console::outage::Outage;
+use evenkeel_model::cold::SortedSet;
 use metrics::Label;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -52,7 +52,7 @@ fn publish(known: &[Finding], current: &[Finding]) {
     for finding in current.iter().filter(|finding| lacks(known, finding)) {
         tracing::warn!(kind = finding.kind, "finding: {}", finding.line());
     }
-    let ended: BTreeSet<&String> =
+    let ended: SortedSet<&String> =
         known.iter().filter(|one| lacks(current, one)).map(|one| &one.summary).collect();
     ended.iter().for_each(|summary| tracing::warn!("no longer reported: {summary}"));
     for kind in known.iter().chain(current).map(|finding| finding.kind) {

@@ -14,8 +14,8 @@ use evenkeel_availability::{CANARY_TABLE, CHARACTERS_MAX, DAY_S, EventKind, Even
 use evenkeel_client_core::health::recent_details;
 use evenkeel_client_core::{Client, ClusterState, EndangeredPartition, Error, MetadataReport, now_s};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::SortedSet;
 use metrics::Label;
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -217,7 +217,7 @@ impl Poller {
             let is_other = *has_webhook && owner != canary.name() && status.is_running(owner, now_s);
             (is_other && notification.until_s.is_none()).then(|| notification.lasting.key())
         };
-        let elsewhere: BTreeSet<_> = status.incidents.iter().flatten().filter_map(fires_elsewhere).collect();
+        let elsewhere: SortedSet<_> = status.incidents.iter().flatten().filter_map(fires_elsewhere).collect();
         let notified =
             canary.state.notified.borrow_mut().due(now_s, &lasting, is_ours, |key| elsewhere.contains(key));
         // Save first: after a crash, an incident that was sent but not saved would stay open.
@@ -413,7 +413,7 @@ mod tests {
         let client = cluster.client().await;
         let table = CreateTable::with_keys(CANARY_TABLE, ("place", KeyType::S), Some(("name", KeyType::S)));
         client.create_table_if_missing(table).await.unwrap();
-        let held = Mutex::<(BTreeSet<String>, Vec<IncomingRequest>)>::default();
+        let held = Mutex::<(SortedSet<String>, Vec<IncomingRequest>)>::default();
         cluster.intercept(move |request| {
             let kind = request.kind().map(|kind| format!("{kind:?}")).unwrap_or_default();
             if !REQUESTS.contains(&kind.as_str()) {

@@ -16,11 +16,10 @@ use std::fmt::Display;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};
-use tokio::task::LocalSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A running canary: one thread, which ends when this is dropped.
@@ -125,10 +124,10 @@ pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
             let regions = regions.into_iter().map(|(name, names)| Region::new(name, names, &owner)).collect();
             let canary =
                 Canary { settings, reporter, sealing, tls, routers, regions, spool, seen, pulse, state };
-            LocalSet::new().block_on(&runtime, Rc::new(canary).run(stopped));
+            evenkeel_tasks::block_on_local(&runtime, Rc::new(canary).run(stopped));
         }
     };
-    let thread = thread::Builder::new().name("canary".to_owned()).spawn(run).map_err(at("canary"))?;
+    let thread = evenkeel_tasks::spawn_thread("canary", run).map_err(at("canary"))?;
     Ok(CanaryHandle { config, live, seen, pulse, renewal, stop, thread })
 }
 

@@ -2,6 +2,7 @@
 
 use evenkeel_authentication::AccessKey;
 use evenkeel_http::{Address, Answer, Connections, Endpoint, EndpointError, Fault};
+use evenkeel_model::cold::IndirectSort;
 use http::HeaderMap;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -179,7 +180,7 @@ impl Routers {
         known.extend(
             found.into_iter().map(|address| Router::new(address, name, endpoint, self.connections_max)),
         );
-        known.sort_by_key(|router| router.address);
+        known.sort_indirect_by_key(|router| router.address);
         // DNS may return duplicates.
         known.dedup_by_key(|router| router.address);
         known.truncate(ROUTERS_MAX);

@@ -79,7 +79,7 @@ fn snapshots_of(folder: Folder, group: &Group) -> Vec<SnapshotName> {
 
 pub fn run(arguments: &ArchiveArguments) -> Result<(), CommandError> {
     let runtime = waiting_runtime().context(SETUP)?;
-    runtime.block_on(async {
+    evenkeel_tasks::block_on(&runtime, async {
         match &arguments.command {
             ArchiveCommand::Backups(look) => backups::run(look).await,
             ArchiveCommand::List(look) => list::run(look).await,

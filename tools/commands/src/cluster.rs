@@ -65,7 +65,7 @@ impl ClusterArguments {
     fn connect_and_run(&self, work: Work<'_>) -> Result<(), CommandError> {
         let runtime = waiting_runtime().context(SETUP)?;
         let config = ClientConfig::from_file(&self.cluster)?.for_operator();
-        runtime.block_on(async {
+        evenkeel_tasks::block_on(&runtime, async {
             let client = Client::connect(config).await?;
             let done = work(client.clone()).await;
             client.close().await;
@@ -82,7 +82,7 @@ pub fn file_of_ca(directory: &Path) -> Option<PathBuf> {
 /// Runs a closure with a connected client. Returns `None` if the cluster cannot be reached soon.
 pub fn ask_if_reachable<T>(file: &Path, question: impl AsyncFnOnce(&Client) -> T) -> Option<T> {
     let config = ClientConfig::from_file(file).ok()?.for_operator();
-    waiting_runtime().ok()?.block_on(async {
+    evenkeel_tasks::block_on(&waiting_runtime().ok()?, async {
         let client = tokio::time::timeout(OPTIONAL_TIMEOUT, Client::connect(config)).await.ok()?.ok()?;
         let answer = question(&client).await;
         client.close().await;

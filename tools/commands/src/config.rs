@@ -8,6 +8,7 @@ use evenkeel_client_core::{ClientConfig, ClientFile};
 use evenkeel_keys::{EncryptionSection, KeyError, KeyFile};
 use evenkeel_local::CLIENT_KEYS;
 use evenkeel_model::ClusterId;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::former_keys::from_toml;
 use evenkeel_node::NodeConfig;
 use evenkeel_node::metadata::{self, MetadataConfig};
@@ -226,7 +227,7 @@ pub fn show(file: &Path, overrides: &Overrides) -> Result<Vec<ConfigEntry>, Comm
             // `ClientFile` has no field for the zone.
             let zone = given.get("zone").map(|zone| ("zone".to_owned(), zone.clone()));
             let values = Table::try_from(ClientFile::read(file)?);
-            (CLIENT_KEYS, values.map(|values| values.into_iter().chain(zone).collect()))
+            (CLIENT_KEYS, values.map(|values| values.into_iter().chain(zone).collect_by_insert()))
         }
     };
     let values = values.map_err(|error| failure!("{}: cannot display a value: {error}", file.display()))?;

@@ -88,7 +88,7 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), CommandError> {
     let files = arguments.tls_certificate.clone().zip(arguments.tls_key.clone());
     let https = files.map(|(certificate, key)| Https::watch(&HttpTlsSection { certificate, key }, HTTP1));
     let (https, _renewal) = https.transpose().map_err(|error| failure!("--tls-{error}"))?.unzip();
-    runtime.block_on(async {
+    evenkeel_tasks::block_on(&runtime, async {
         let mut signals = StopSignals::catch().context(SETUP)?;
         let server = Console::open(connected.clone(), config.clone(), address, guard, https, router);
         let server = server.map_err(|source| failure!("cannot listen on {address}: {source}"))?;

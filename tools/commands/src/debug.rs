@@ -13,6 +13,7 @@ use crate::signals::waiting_runtime;
 use clap::{Args, Subcommand};
 use evenkeel_host::join::at_most;
 use evenkeel_machines::{Fleet, Machine};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::text::date::rfc3339;
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -112,7 +113,7 @@ pub fn run(
 ) -> Result<(), CommandError> {
     let runtime = waiting_runtime().context(SETUP)?;
     let (created, missing) = (rfc3339(evenkeel_client_core::now_s()), Missing::default());
-    let mut bundle = runtime.block_on(collect(arguments, &missing));
+    let mut bundle = evenkeel_tasks::block_on(&runtime, collect(arguments, &missing));
     let missing = missing.0.into_inner();
     missing.iter().for_each(|(part, reason)| eprint(format_args!("not collected: {part}: {reason}")));
     bundle["missing"] = json!(missing);
@@ -139,7 +140,8 @@ async fn collect(arguments: &BundleArguments, missing: &Missing) -> Value {
         cluster::collect(&arguments.cluster, missing),
         machines(arguments.machines.as_deref(), missing),
     );
-    let scraped: BTreeSet<u64> = machines.values().chain([&bundle]).flat_map(scraped_nodes).collect();
+    let scraped: BTreeSet<u64> =
+        machines.values().chain([&bundle]).flat_map(scraped_nodes).collect_by_insert();
     let nodes =
         ["status", "outage"].into_iter().filter_map(|part| cluster[part]["nodes"].as_array()).flatten();
     for id in nodes.filter_map(|node| node["node"].as_u64()).filter(|id| !scraped.contains(id)) {

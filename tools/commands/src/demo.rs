@@ -49,12 +49,12 @@ pub fn run(mut config: LocalConfig) -> Result<(), CommandError> {
         cluster.node_count(),
         cluster.endpoint()
     ));
-    runtime.block_on(write_and_read(&cluster, &mut steps))?;
+    evenkeel_tasks::block_on(&runtime, write_and_read(&cluster, &mut steps))?;
     cluster.stop()?;
     steps.done("cluster stopped");
     let cluster = start()?;
     steps.done("cluster restarted and recovered from the WAL");
-    runtime.block_on(read_again(&cluster, &mut steps))?;
+    evenkeel_tasks::block_on(&runtime, read_again(&cluster, &mut steps))?;
     cluster.stop()?;
     steps.done("cluster stopped");
     announce(format_args!("done in {:.2} s", began.elapsed().as_secs_f64()));

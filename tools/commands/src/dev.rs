@@ -28,6 +28,7 @@ use evenkeel_local::{
     memory_mib_default,
 };
 use evenkeel_model::catalogue::Permissions;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_policy::{Home, Routers};
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;
@@ -228,7 +229,7 @@ impl DevArguments {
         let served = if self.regions.stretched { regions.clone() } else { vec![region.clone()] };
         SeedOptions {
             last_wins: self.last_wins,
-            parameters: self.parameter.iter().cloned().collect(),
+            parameters: self.parameter.iter().cloned().collect_by_insert(),
             stacks: self.stack.clone(),
             region: region.clone(),
             accepts_encryption: config.accept_without_effect || config.encryption.is_some(),
@@ -298,15 +299,14 @@ pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
         crate::build_info::warn_if_unoptimised();
         arguments.addresses.warning(authentication).into_iter().for_each(eprint);
         if !arguments.regions.regions.is_empty() && !arguments.regions.stretched {
-            return runtime.block_on(regions::supervise(
-                &arguments.regions,
-                config.data,
-                arguments.ephemeral,
-            ));
+            return evenkeel_tasks::block_on(
+                &runtime,
+                regions::supervise(&arguments.regions, config.data, arguments.ephemeral),
+            );
         }
     }
     let is_ephemeral = arguments.ephemeral && !is_supervised;
-    runtime.block_on(async {
+    evenkeel_tasks::block_on(&runtime, async {
         let mut signals = StopSignals::catch().context(SETUP)?.and_end_of_input(is_supervised);
         let mut hangup = if is_ephemeral { catch_hangup().context(SETUP)? } else { None };
         let began = Instant::now();

@@ -14,6 +14,7 @@ use evenkeel_console::encryption::{EncryptionReport, list, node_failures};
 use evenkeel_keys::KeyFile;
 use evenkeel_model::NodeId;
 use evenkeel_model::catalogue::pairing::{PLAINTEXT_REGION_PREFIX, check_region_name};
+use evenkeel_model::cold::CollectByInsert;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -233,7 +234,7 @@ async fn change_all(
 ) -> Result<String, CommandError> {
     let nodes = send(client, &before.cluster.nodes(true), of_nodes).await?;
     let roots: BTreeSet<&String> =
-        nodes.iter().flat_map(|(_, keys)| keys).map(|keys| &keys.root_key).collect();
+        nodes.iter().flat_map(|(_, keys)| keys).map(|keys| &keys.root_key).collect_by_insert();
     // Every node must be able to unwrap the archive's keys.
     if roots.len() > 1 {
         let used = nodes.iter().filter_map(|(node, keys)| Some((node, &keys.as_ref().ok()?.root_key)));

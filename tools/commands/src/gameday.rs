@@ -31,7 +31,7 @@ pub fn run(arguments: &GamedayArguments) -> Result<(), CommandError> {
     let GamedayArguments { plan: path, machines, out, dry_run } = arguments;
     let unusable = |reason| failure!("{}: {reason}", path.display());
     let text = std::fs::read_to_string(path).map_err(|error| unusable(error.to_string()))?;
-    waiting_runtime().context(SETUP)?.block_on(async {
+    evenkeel_tasks::block_on(&waiting_runtime().context(SETUP)?, async {
         let client = Client::connect(ClientConfig::from_file(&machines.cluster)?.for_operator()).await?;
         let state = client.admin().cluster_state().await;
         client.close().await;

@@ -29,7 +29,7 @@ pub struct HealthArguments {
 /// Probes until the server is ready or the time is up.
 pub fn run(HealthArguments { url, wait, ca }: &HealthArguments) -> Result<(), CommandError> {
     let (runtime, began) = (waiting_runtime().context(SETUP)?, Instant::now());
-    while let Err(reason) = runtime.block_on(probe(url, ca.as_deref())) {
+    while let Err(reason) = evenkeel_tasks::block_on(&runtime, probe(url, ca.as_deref())) {
         if began.elapsed().as_secs() >= *wait {
             return Err(failure!("{}: {reason}", redact_url(&url.to_string())));
         }

@@ -157,7 +157,7 @@ pub fn run(arguments: ImportArguments) -> Result<(), CommandError> {
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    runtime.block_on(import(arguments))
+    evenkeel_tasks::block_on(&runtime, import(arguments))
 }
 
 async fn import(arguments: ImportArguments) -> Result<(), CommandError> {

@@ -33,6 +33,7 @@ use evenkeel_local::bundles::{BundleError, Bundles};
 use evenkeel_local::ca::{self, CA_DAYS, CERTIFICATE_DAYS, Owner, Validity};
 use evenkeel_local::{CLIENT_KEYS, new_cluster_id};
 use evenkeel_model::NodeId;
+use evenkeel_model::toml_file;
 use evenkeel_node::metadata;
 use evenkeel_process::config::is_host;
 use evenkeel_process::documented;
@@ -374,7 +375,7 @@ pub fn endpoint(directory: &Path) -> Option<String> {
 
 fn read(file: &Path) -> Result<Cluster, CommandError> {
     let text = fs::read_to_string(file).map_err(file_error(file))?;
-    toml::from_str(&text).map_err(malformed(file))
+    toml_file::from_str(&text).map_err(malformed(file))
 }
 
 /// Writes a configuration in which each key is explained.

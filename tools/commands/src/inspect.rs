@@ -12,12 +12,12 @@ use crate::signals::waiting_runtime;
 use clap::Args;
 use evenkeel_host::BLOCK_BYTES;
 use evenkeel_keys::RootKey;
+use evenkeel_model::cold::{IndirectSort, SortedMap, SortedSet};
 use evenkeel_node::config::DataDirectories;
 use evenkeel_storage::DataKeys;
 use evenkeel_storage::engine::inspect::{Inspection, Progress, inspect};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -102,8 +102,8 @@ pub(crate) fn keys_of(
         Some(drive) => drive.to_owned(),
         None => shard.join(".."),
     };
-    let drives: BTreeSet<PathBuf> = shards.iter().map(drive_of).collect();
-    let mut keys = BTreeMap::new();
+    let drives: SortedSet<PathBuf> = shards.iter().map(drive_of).collect();
+    let mut keys = SortedMap::new();
     for drive in &drives {
         let searched: Vec<PathBuf> = [drive].into_iter().chain(&drives).cloned().collect();
         keys.insert(drive.clone(), evenkeel_node::read_keys(&searched, root)?);
@@ -137,7 +137,7 @@ fn subdirs(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, CommandError>
             found.push(path);
         }
     }
-    found.sort();
+    found.sort_indirect();
     Ok(found)
 }
 
@@ -153,7 +153,7 @@ fn inspect_shard(shard: &Path, keys: Option<DataKeys>, verify: bool) -> Result<I
             Progress::Log => bar.set_message("log"),
         }
     });
-    let found = tokio::task::LocalSet::new().block_on(&runtime, work);
+    let found = evenkeel_tasks::block_on_local(&runtime, work);
     bar.finish_and_clear();
     found.context(shard.display())
 }

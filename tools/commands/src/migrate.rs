@@ -19,7 +19,7 @@ const ENDPOINT_FILE: &str = "endpoint";
 pub const STREAM_FILTER: &str = "warn,evenkeel_migrate=info";
 
 pub fn run(arguments: &MigrateArguments) -> Result<(), CommandError> {
-    waiting_runtime()?.block_on(async {
+    evenkeel_tasks::block_on(&waiting_runtime()?, async {
         let mut signals = StopSignals::catch()?;
         Ok(migration::run(arguments, |line| output::announce(line), signals.received()).await?)
     })
@@ -28,7 +28,7 @@ pub fn run(arguments: &MigrateArguments) -> Result<(), CommandError> {
 pub fn run_stream(arguments: &StreamArguments) -> Result<(), CommandError> {
     // Opened first, because it installs the recorder with which the forwarder registers its metrics.
     let _admin = arguments.admin().map(open_admin).transpose()?;
-    waiting_runtime()?.block_on(async {
+    evenkeel_tasks::block_on(&waiting_runtime()?, async {
         let mut signals = StopSignals::catch()?;
         let print = |text: &str| output::print_part(text).map_err(std::io::Error::other);
         Ok(stream::run(arguments, locate, print, signals.received()).await?)

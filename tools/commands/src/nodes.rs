@@ -11,6 +11,7 @@ use evenkeel_client_core::health::{self, WaitCause};
 use evenkeel_client_core::{Client, ClusterState, NodeChange, NodeState};
 use evenkeel_console::json_view::{self, awaited, busy, present};
 use evenkeel_console::names::NodeNames;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{NodeId, NodeStatus};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
@@ -198,7 +199,7 @@ async fn until_empty(client: &Client, ids: &[NodeId]) -> Result<ClusterState, Co
                     ids.iter().filter_map(|&id| find(&state, id)).filter(|node| is_still_draining(node));
                 let left: u64 = leaving.clone().map(|node| node.copies).sum();
                 let now: BTreeMap<_, _> =
-                    leaving.flat_map(|node| obstacles(&state, &blocked, node)).collect();
+                    leaving.flat_map(|node| obstacles(&state, &blocked, node)).collect_by_insert();
                 if left == 0 {
                     bar.finish_and_clear();
                     return Ok(state);
@@ -239,7 +240,7 @@ fn obstacles(state: &ClusterState, blocked: &[String], node: &NodeState) -> BTre
     });
     // A line may open with a count that falls as replicas move, which is no reason to print it again.
     let key = |line: &str| line.split_once(": ").map_or(line, |(_, reason)| reason).to_owned();
-    awaited.into_iter().chain(blocked.iter().map(|line| (key(line), line.clone()))).collect()
+    awaited.into_iter().chain(blocked.iter().map(|line| (key(line), line.clone()))).collect_by_insert()
 }
 
 fn find(state: &ClusterState, node: NodeId) -> Option<&NodeState> {
@@ -312,7 +313,7 @@ fn list(state: &ClusterState, names: &BTreeMap<NodeId, String>) -> String {
 fn blockers(state: &ClusterState, blocked: &[String]) -> String {
     let leaving = state.nodes.iter().filter(|node| is_still_draining(node));
     let lines: BTreeSet<String> =
-        leaving.flat_map(|node| obstacles(state, blocked, node).into_values()).collect();
+        leaving.flat_map(|node| obstacles(state, blocked, node).into_values()).collect_by_insert();
     let space = if lines.is_empty() { "" } else { "\n" };
     lines.iter().fold(space.to_owned(), |text, line| text + line + "\n")
 }

@@ -63,7 +63,7 @@ pub fn eprint(text: impl Display) {
 pub async fn confirm(question: &str) -> io::Result<bool> {
     eprint(question);
     // The client's connections must stay alive meanwhile.
-    let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
+    let answer = evenkeel_tasks::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
     Ok(answer.unwrap_or_default().trim().eq_ignore_ascii_case("yes"))
 }
 

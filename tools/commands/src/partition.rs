@@ -83,7 +83,7 @@ pub fn run(arguments: &PartitionArguments) -> Result<(), CommandError> {
     let runtime = waiting_runtime().context(SETUP)?;
     let config = || ClientConfig::from_file(&arguments.cluster).map(ClientConfig::for_operator);
     let output = arguments.output;
-    runtime.block_on(async {
+    evenkeel_tasks::block_on(&runtime, async {
         match &arguments.command {
             PartitionCommand::List { table } => {
                 ask(config()?, async |client| print_list(client, table.as_deref(), output).await).await

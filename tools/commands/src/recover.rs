@@ -87,7 +87,7 @@ pub struct RecoverArguments {
 /// Runs work that reads data directories, which needs local tasks.
 pub fn block_on<T>(work: impl Future<Output = T>) -> Result<T, CommandError> {
     let runtime = waiting_runtime()?;
-    Ok(tokio::task::LocalSet::new().block_on(&runtime, work))
+    Ok(evenkeel_tasks::block_on_local(&runtime, work))
 }
 
 pub fn run(arguments: &RecoverArguments) -> Result<(), CommandError> {

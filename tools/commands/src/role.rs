@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use evenkeel_authentication::AccessKey;
 use evenkeel_client_core::Client;
 use evenkeel_model::catalogue::{Permissions, is_user_name};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_policy::{
     ASSUME_ROLE, Holder, ROLE_PREFIX, Role, StoredPolicy, TAG_SESSION, TrustPolicy, provider,
     require_premises,
@@ -223,7 +224,7 @@ impl Definition {
             trust_policy: self.trust(enforcement, present)?,
             permissions: permissions.words(),
             policies: self.policy.iter().map(policy).collect::<Outcome<_>>()?,
-            tag_claims: self.tag_from_claim.iter().cloned().collect(),
+            tag_claims: self.tag_from_claim.iter().cloned().collect_by_insert(),
             session_seconds_max: self.max_minutes * 60,
             owner: self.owner.clone(),
         })

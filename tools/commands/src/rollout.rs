@@ -110,7 +110,7 @@ impl Packages {
 }
 
 pub fn run(arguments: &RolloutArguments) -> Result<(), CommandError> {
-    waiting_runtime().context(SETUP)?.block_on(async {
+    evenkeel_tasks::block_on(&waiting_runtime().context(SETUP)?, async {
         if arguments.check_versions {
             return eligibility::run(&arguments.machines.cluster).await;
         }
@@ -174,7 +174,7 @@ fn interrupts() -> io::Result<watch::Sender<bool>> {
     let (mut stop, mut hangup) = (StopSignals::catch()?, signal(SignalKind::hangup())?);
     let interrupted = watch::Sender::new(false);
     let sender = interrupted.clone();
-    tokio::spawn(async move {
+    evenkeel_tasks::spawn(async move {
         loop {
             let is_typed = tokio::select! {
                 () = stop.received() => true,

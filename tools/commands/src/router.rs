@@ -40,12 +40,12 @@ pub fn run(arguments: &RouterArguments) -> Result<(), CommandError> {
     doctor::warn(&doctor::router_needs(&config), |finding| finding.is_fatal() || !arguments.attached);
     let metrics = telemetry::collect_metrics();
     let runtime = waiting_runtime().context(SETUP)?;
-    let ended = runtime.block_on(async {
+    let ended = evenkeel_tasks::block_on(&runtime, async {
         let mut signals = StopSignals::catch().context(SETUP)?.and_end_of_input(arguments.attached);
         let mut reload = ReloadSignal::catch().context(SETUP)?;
         let mut manager = ServiceManager::from_environment();
         manager.starting("the cluster is reachable");
-        let starting = tokio::task::spawn_blocking(|| evenkeel_router::start_waiting(config, metrics));
+        let starting = evenkeel_tasks::spawn_blocking(|| evenkeel_router::start_waiting(config, metrics));
         let mut router = tokio::select! {
             started = starting => started.context(SETUP)??,
             () = signals.received() => return Ok(()),

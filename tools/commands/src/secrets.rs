@@ -21,6 +21,7 @@ use clap::{Args, Subcommand};
 use evenkeel_client_core::{Client, ClientConfig};
 use evenkeel_local::bundles::BundleError;
 use evenkeel_machines::{Action, Fleet, Machine, quoted};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_trust::Credentials;
 use std::collections::BTreeSet;
 use std::io;
@@ -130,7 +131,7 @@ fn with_client(
     let config = ClientConfig::from_file(file)?.for_operator();
     // An unnamed process does not report, so the command never waits for itself.
     config.tls.trust().describe(|credentials| credentials.process.clear());
-    waiting_runtime().context(SETUP)?.block_on(async {
+    evenkeel_tasks::block_on(&waiting_runtime().context(SETUP)?, async {
         let client = Client::connect(config).await?;
         let result = work(&client).await;
         client.close().await;
@@ -144,7 +145,8 @@ fn file_error(path: &Path) -> impl FnOnce(io::Error) -> BundleError {
 
 /// The names of these processes, as a list.
 fn names<'a>(processes: impl Iterator<Item = &'a Credentials>) -> String {
-    let names: BTreeSet<String> = processes.map(|report| report.process.escape_debug().to_string()).collect();
+    let names: BTreeSet<String> =
+        processes.map(|report| report.process.escape_debug().to_string()).collect_by_insert();
     Vec::from_iter(names).join(", ")
 }
 
@@ -154,7 +156,7 @@ fn pending_names(
     nodes: &[u32],
     lacks: impl Fn(&Credentials) -> bool,
 ) -> String {
-    let reported: BTreeSet<u32> = reports.iter().filter_map(|report| report.node).collect();
+    let reported: BTreeSet<u32> = reports.iter().filter_map(|report| report.node).collect_by_insert();
     reports.retain(lacks);
     for node in nodes.iter().filter(|node| !reported.contains(node)) {
         let mut report = Credentials::default();

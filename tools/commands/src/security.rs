@@ -8,9 +8,10 @@ use crate::output::{Output, columns, print, print_json};
 use clap::{Args, Subcommand};
 use evenkeel_client_core::{Client, ClientConfig, Error};
 use evenkeel_model::catalogue::ENFORCEMENT;
+use evenkeel_model::cold::SortedMap;
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// What `status` says while enforcement is off.
@@ -108,7 +109,7 @@ struct Unenforced {
 
 /// Those that have been used since the nodes started.
 async fn unenforced(client: &Client, cluster: &Path) -> Result<Vec<Unenforced>, CommandError> {
-    let (machines, mut all) = (Machines::of_cluster(cluster, None)?, BTreeMap::new());
+    let (machines, mut all) = (Machines::of_cluster(cluster, None)?, SortedMap::new());
     for used in client.loaded_credentials().await?.into_iter().flat_map(|report| report.unenforced) {
         let file =
             machines.as_ref().and_then(|machines| Some(machines.file_of(used.key)?.display().to_string()));

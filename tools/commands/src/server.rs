@@ -118,8 +118,8 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), CommandError> {
     // Created before the endpoint, so that it outlives the guard's client.
     let runtime = waiting_runtime().context(SETUP)?;
     let admin = admin.map(|listen| open_admin(listen, shown)).transpose()?;
-    runtime.block_on(async {
-        let _following = following.map(tokio::spawn);
+    evenkeel_tasks::block_on(&runtime, async {
+        let _following = following.map(evenkeel_tasks::spawn);
         let mut signals = StopSignals::catch().context(SETUP)?.and_end_of_input(attached);
         let mut reload = ReloadSignal::catch().context(SETUP)?;
         let mut manager = ServiceManager::from_environment();

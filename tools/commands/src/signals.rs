@@ -55,7 +55,7 @@ impl StopSignals {
         cancel: Arc<AtomicBool>,
         start: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<(T, bool)> {
-        let mut starting = tokio::task::spawn_blocking(start);
+        let mut starting = evenkeel_tasks::spawn_blocking(start);
         tokio::select! {
             started = &mut starting => return Ok((started?, false)),
             () = self.received() => cancel.store(true, Ordering::Relaxed),

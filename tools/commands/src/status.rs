@@ -19,9 +19,9 @@ use evenkeel_console::findings::{self, SILENT_MS, findings};
 use evenkeel_console::json_view::{self, awaited, is_unreplicated, present};
 use evenkeel_console::names::partitions;
 use evenkeel_console::{archive, problems, regions, restorable};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{NodeId, NodeStatus};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 #[derive(Args, Clone, Debug)]
 pub struct StatusArguments {
@@ -139,7 +139,7 @@ pub fn run(arguments: &StatusArguments) -> Result<(), CommandError> {
 }
 
 fn text(state: &ClusterState, problems: &Problems) -> String {
-    let mut zones: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut zones: SortedMap<&str, Vec<String>> = SortedMap::new();
     for node in present(state) {
         zones.entry(&node.address.zone).or_default().push(format!("node {}", describe(state, node)));
     }

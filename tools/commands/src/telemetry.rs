@@ -8,11 +8,14 @@ use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use tracing::{Event, Level, Subscriber};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{Format, Full, Json, Writer};
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::reload;
+use tracing_subscriber::util::SubscriberInitExt;
 
 const FILTER_VARIABLE: &str = "EVENKEEL_LOG";
 pub const DEFAULT_FILTER: &str = "warn";
@@ -53,20 +56,17 @@ where
 
 /// Sends logs to standard error, as text. The environment overrides `default_filter`.
 pub fn log_to_standard_error(default_filter: &str) {
-    let filter = filter(default_filter);
-    let initial = filter.to_string();
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let initial = filter(default_filter);
+    let (filter, handle) = reload::Layer::new(initial.clone());
+    let writer = tracing_subscriber::fmt::layer()
         .with_writer(|| evenkeel_process::output::Stderr)
         .with_ansi(std::io::stderr().is_terminal())
         // This would panic if stderr is a closed pipe.
         .log_internal_errors(false)
-        .map_event_format(lines)
-        .with_filter_reloading();
-    let handle = builder.reload_handle();
-    builder.init();
+        .map_event_format(lines);
+    tracing_subscriber::registry().with(filter).with(writer).init();
     let switch = move |level: Option<Level>| {
-        let filter = EnvFilter::new(level.map_or_else(|| initial.clone(), |level| level.to_string()));
+        let filter = level.map_or_else(|| initial.clone(), |level| Targets::new().with_default(level));
         handle.reload(filter).expect("the subscriber is never dropped");
     };
     SWITCH_FILTER.get_or_init(|| Box::new(switch));
@@ -83,10 +83,11 @@ pub fn set_level(level: Option<LogLevel>) {
     SWITCH_FILTER.get().into_iter().for_each(|switch| switch(level));
 }
 
-fn filter(default_filter: &str) -> EnvFilter {
-    let fallback = || EnvFilter::new(default_filter);
+fn filter(default_filter: &str) -> Targets {
+    let fallback = || default_filter.parse().expect("the default filters are valid");
     let Ok(wanted) = std::env::var(FILTER_VARIABLE) else { return fallback() };
-    EnvFilter::try_new(&wanted).unwrap_or_else(|error| {
+    // An empty directive would set the level to `error`.
+    wanted.trim_matches(',').parse().unwrap_or_else(|error| {
         output::eprint(format_args!("{FILTER_VARIABLE}={wanted}: {error}; warnings and errors are logged"));
         fallback()
     })

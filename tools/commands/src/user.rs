@@ -138,7 +138,7 @@ pub fn run(arguments: &UserArguments) -> Result<(), CommandError> {
         return Ok(output::print(&format!("{}\n", file.display()))?);
     }
     let runtime = waiting_runtime().context(SETUP)?;
-    let printed = runtime.block_on(async {
+    let printed = evenkeel_tasks::block_on(&runtime, async {
         let client = Client::connect(ClientConfig::from_file(&arguments.cluster)?.for_operator()).await?;
         let printed = execute(arguments, &client).await;
         if printed.is_ok() {

@@ -4,10 +4,10 @@ use crate::cluster::ClusterArguments;
 use crate::error::CommandError;
 use crate::output::{Output, columns, print, print_json};
 use evenkeel_client_core::{NodeVersions, VersionSupport, Versions};
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use evenkeel_process::build::UNOPTIMISED;
 use evenkeel_storage::LOG_VERSION;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
 
 pub fn run(cluster: &ClusterArguments) -> Result<(), CommandError> {
     cluster.ask(async |client| {
@@ -35,7 +35,7 @@ fn text(nodes: &[NodeVersions]) -> String {
             text += &format!("node {node} did not report its versions: {reason}\n");
         }
     }
-    let builds: BTreeSet<_> = responses(nodes).map(|of| (&of.program, of.requests.highest)).collect();
+    let builds: SortedSet<_> = responses(nodes).map(|of| (&of.program, of.requests.highest)).collect();
     if builds.len() > 1 {
         text += "The nodes do not all run the same version yet. Finish this upgrade before you begin another one.\n";
     }
@@ -44,7 +44,7 @@ fn text(nodes: &[NodeVersions]) -> String {
 
 /// One line with the version of the nodes that responded, or with the nodes of each version if there are several.
 pub fn summary(nodes: &[NodeVersions]) -> String {
-    let mut builds: BTreeMap<(&str, u16), Vec<String>> = BTreeMap::new();
+    let mut builds: SortedMap<(&str, u16), Vec<String>> = SortedMap::new();
     for NodeVersions { node, versions } in nodes {
         if let Ok(Versions { program, requests, .. }) = versions {
             builds.entry((program, requests.highest)).or_default().push(node.to_string());

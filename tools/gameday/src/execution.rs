@@ -15,9 +15,10 @@ use crate::workload::{self, CLIENTS, LoadProfile, Native, Record};
 use evenkeel_availability::GAMEDAY_TABLE;
 use evenkeel_canary::CanaryHandle;
 use evenkeel_client_core::{Client, EventKind, EventRow, now_s};
+use evenkeel_tasks::Task;
+use evenkeel_tasks::spawn_local;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -39,9 +40,9 @@ pub struct Execution<'a> {
     watch: Rc<Watch>,
     natives: Vec<Native>,
     canary: Rc<CanaryHandle>,
-    clients: Vec<JoinHandle<()>>,
+    clients: Vec<Task<()>>,
     /// Monitoring tasks, stopped at the end.
-    monitors: Vec<JoinHandle<()>>,
+    monitors: Vec<Task<()>>,
     /// The commands of each fault.
     steps: Vec<Vec<Step>>,
     pub faults: Faults,

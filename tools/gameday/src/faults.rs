@@ -5,9 +5,9 @@
 use crate::steps::Step;
 use evenkeel_machines::{Fleet, FleetError, Machine, RunningFault};
 use evenkeel_model::text::date::date;
+use evenkeel_tasks::spawn_local;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 /// Machines on which commands run at the same time.

@@ -1,7 +1,7 @@
 //! Request outcomes in ten-second buckets, as observed by the game day's clients, its canary and the routers.
 
 use crate::workload::{ClientKind, ObservedOperation};
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ impl Counts {
 
 /// Outcomes per observer and bucket. Missing buckets were not measured.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Intervals(BTreeMap<(Observer, u32), Counts>);
+pub struct Intervals(SortedMap<(Observer, u32), Counts>);
 
 impl Intervals {
     /// Records an observer's outcomes at this time.

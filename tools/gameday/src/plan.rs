@@ -5,7 +5,9 @@ use crate::abort::AbortCondition;
 use evenkeel_canary::Alarm;
 use evenkeel_machines::{Action, Machine};
 use evenkeel_model::ClusterId;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::text::duration;
+use evenkeel_model::toml_file;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use std::fmt;
@@ -145,7 +147,7 @@ impl Plan {
     /// # Errors
     /// If the plan is invalid, or no cluster could tolerate it.
     pub fn parse(text: &str, machines: &[Machine], alarms: &[Alarm]) -> Result<Plan, String> {
-        let mut file: PlanFile = toml::from_str(text).map_err(|error| error.to_string())?;
+        let mut file: PlanFile = toml_file::from_str(text).map_err(|error| error.to_string())?;
         let cluster = evenkeel_process::config::cluster_id(&file.cluster)
             .map_err(|_| format!("cluster: {:?} is not an id of 32 hexadecimal digits", file.cluster))?;
         if !(1..=MINUTES_MAX).contains(&file.minutes) {
@@ -169,7 +171,7 @@ impl Plan {
         }
         let faults = file.faults.into_iter().map(|entry| entry.read(machines, alarms));
         let mut faults = faults.collect::<Result<Vec<Fault>, String>>()?;
-        faults.sort_by_key(|fault| fault.at);
+        faults.sort_indirect_by_key(|fault| fault.at);
         let plan = Plan { cluster, lasts, load: file.load, abort_condition: file.abort_condition, faults };
         plan.check()?;
         Ok(plan)

@@ -14,9 +14,9 @@ use evenkeel_client_core::{
 use evenkeel_http::users::get_or_add_key;
 use evenkeel_http::{Address, Connections, Endpoint, Fault, Protocol};
 use evenkeel_model::catalogue::Permissions;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_model::text::date::date;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -169,8 +169,8 @@ fn interleave<'a, T>(
     mut routers: Vec<(SocketAddr, T)>,
     zone: impl Fn(&SocketAddr) -> Option<&'a str>,
 ) -> Vec<T> {
-    let mut counts: BTreeMap<Option<&str>, u32> = BTreeMap::new();
-    routers.sort_by_cached_key(|(address, _)| {
+    let mut counts: SortedMap<Option<&str>, u32> = SortedMap::new();
+    routers.sort_indirect_by_key(|(address, _)| {
         let zone = zone(address);
         let count = counts.entry(zone).or_default();
         *count += 1;

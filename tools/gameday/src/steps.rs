@@ -2,7 +2,7 @@
 
 use crate::plan::{Fault, FaultType, Plan};
 use evenkeel_machines::{Fleet, FleetError, Machine};
-use std::collections::BTreeMap;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 use tokio::net::lookup_host;
@@ -21,7 +21,7 @@ pub struct Step {
 
 /// The addresses of machines, by their hosts.
 #[derive(Debug, Default)]
-pub struct Addresses(BTreeMap<String, Vec<IpAddr>>);
+pub struct Addresses(SortedMap<String, Vec<IpAddr>>);
 
 impl Addresses {
     /// Resolves the machines' names.
@@ -30,11 +30,11 @@ impl Addresses {
     /// If a name does not resolve, or is this machine: cutting it off would end the game day and leave the fault
     /// active.
     pub async fn find(machines: &[Machine]) -> Result<Addresses, String> {
-        let mut addresses = BTreeMap::new();
+        let mut addresses = SortedMap::new();
         for Machine { host, .. } in machines {
             let found = lookup_host((host.as_str(), 0)).await.map_err(|error| format!("{host}: {error}"))?;
             let mut found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
-            found.sort_unstable();
+            found.sort_indirect();
             found.dedup();
             // Only local addresses can be bound.
             if found.iter().any(|address| UdpSocket::bind((*address, 0)).is_ok()) {
@@ -98,7 +98,7 @@ pub fn list_commands(fleet: &Fleet, plan: &Plan, addresses: &Addresses) -> Resul
         }
     }
     // The stable sort keeps simultaneous commands in order.
-    lines.sort_by_key(|(at, _)| *at);
+    lines.sort_indirect_by_key(|(at, _)| *at);
     Ok(lines.into_iter().map(|(_, line)| line).collect())
 }
 

@@ -5,11 +5,11 @@ use crate::intervals::{BUCKET, Counts, Intervals, Observer};
 use evenkeel_canary::{CanaryHandle, Samples};
 use evenkeel_client_core::{Client, ClusterState};
 use evenkeel_machines::{Action, Fleet, Machine};
+use evenkeel_model::cold::SortedMap;
+use evenkeel_tasks::spawn_local;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 /// Timeout for scraping a router.
@@ -76,7 +76,7 @@ impl Watch {
     pub async fn follow_routers(self: Rc<Self>, fleet: Rc<Fleet>) {
         let with_router = fleet.machines().iter().filter(|machine| machine.has_router());
         let routers: Vec<Machine> = with_router.cloned().collect();
-        let mut counted: BTreeMap<String, RouterCounts> = BTreeMap::new();
+        let mut counted: SortedMap<String, RouterCounts> = SortedMap::new();
         loop {
             let bucket = self.end_of_bucket().await;
             let ask = |machine: &Machine| spawn_local(counts(Rc::clone(&fleet), machine.clone()));

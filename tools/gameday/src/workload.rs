@@ -13,15 +13,17 @@ use evenkeel_client_core::{Client, ClientConfig, Consistency as Reads, Error, Pa
 use evenkeel_history::{Consistency, Image, Outcome, Request};
 use evenkeel_load::history::{Chooser, Failure, Mix, NUMBER, Recorder};
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::compact;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{AttributeValue, Attributes, KeyValue, Number, TableId};
+use evenkeel_tasks::Task;
+use evenkeel_tasks::spawn_local;
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 /// The attribute that is its key.
@@ -99,7 +101,7 @@ impl Ranges {
     pub fn of(partitions: &[PartitionDescription], table: &str) -> Ranges {
         let mut lowers: Vec<Vec<u8>> =
             partitions.iter().filter(|one| one.table == table).map(|one| one.lower.clone()).collect();
-        lowers.sort();
+        lowers.sort_indirect();
         Ranges(lowers)
     }
 
@@ -232,7 +234,7 @@ pub fn start_clients(
     natives: &[Native],
     over_http: impl Fn(Random) -> HttpTransport,
     seed: u64,
-) -> Vec<JoinHandle<()>> {
+) -> Vec<Task<()>> {
     let mut random = Random(seed);
     let mut clients = Vec::new();
     for partition in 0..record.ranges.count() {

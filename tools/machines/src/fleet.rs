@@ -2,6 +2,8 @@
 
 use crate::action::Action;
 use crate::run::{self, quoted};
+use evenkeel_model::cold::IndirectSort;
+use evenkeel_model::toml_file;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{HashMap, HashSet};
@@ -145,7 +147,8 @@ impl Fleet {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Fleet, String> {
-        let fleet: Fleet = toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
+        let fleet: Fleet =
+            toml_file::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
         match fleet.fault() {
             Some(reason) => Err(reason),
             None => Ok(fleet),
@@ -176,7 +179,7 @@ impl Fleet {
     /// The zones in which there are machines, in their order.
     pub fn zones(&self) -> Vec<&str> {
         let mut zones: Vec<&str> = self.machines.iter().map(|machine| machine.zone.as_str()).collect();
-        zones.sort_unstable();
+        zones.sort_indirect();
         zones.dedup();
         zones
     }

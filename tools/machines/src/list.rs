@@ -2,6 +2,7 @@
 
 use crate::action::Action;
 use crate::fleet::{Fleet, Machine};
+use evenkeel_model::toml_file;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
@@ -43,7 +44,7 @@ pub fn written(data: &str, machines: &[Machine], former: Option<&str>) -> Result
     let former = former.map_or_else(|| preamble(data), str::to_owned);
     let (mut text, mut missing) = (String::new(), machines.to_vec());
     for table in tables(&former) {
-        let listed = toml::from_str::<Machines>(table).map(|table| table.machines).unwrap_or_default();
+        let listed = toml_file::from_str::<Machines>(table).map(|table| table.machines).unwrap_or_default();
         if listed.iter().all(|machine| machines.contains(machine)) {
             missing.retain(|machine| !listed.contains(machine));
             text += table;

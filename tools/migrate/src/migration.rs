@@ -34,7 +34,7 @@ mod verify;
 use crate::error::{Error, Result};
 pub use arguments::MigrateArguments;
 use context::Context;
-use futures_util::future::{join_all, try_join_all};
+use evenkeel_host::join;
 use job::Job;
 use plan::{Mode, Plan};
 use setup::Claim;
@@ -51,7 +51,7 @@ pub async fn run(arguments: &MigrateArguments, print: fn(&str), stop: impl Futur
         result = Box::pin(execute(&context, &claims)) => result,
         () = stop => if context.following.get() { Ok(()) } else { Err(Error::Interrupted) },
     };
-    join_all(claims.get().into_iter().flatten().map(|claim| claim.lease.release())).await;
+    join::all(claims.get().into_iter().flatten().map(|claim| claim.lease.release())).await;
     result
 }
 
@@ -69,10 +69,10 @@ async fn execute<'a>(context: &'a Context<'a>, claims: &OnceCell<Vec<Claim<'a>>>
     Box::pin(cutover::repeat(context, &done)).await?;
     let Some(first) = plans.first() else { return Ok(()) };
     context.checkpoints(&context.target, &first.name).create().await?;
-    let acquired = try_join_all(plans.into_iter().map(|plan| Claim::acquire(context, plan))).await?;
+    let acquired = join::try_all(plans.into_iter().map(|plan| Claim::acquire(context, plan))).await?;
     let claims = claims.get_or_init(|| acquired);
     tokio::select! {
-        Err(error) = try_join_all(claims.iter().map(|claim| claim.lease.renew())) => Err(error),
+        Err(error) = join::try_all(claims.iter().map(|claim| claim.lease.renew())) => Err(error),
         result = Box::pin(migrate(context, claims)) => result,
     }
 }
@@ -83,11 +83,11 @@ async fn migrate<'a>(context: &'a Context<'a>, claims: &'a [Claim<'a>]) -> Resul
         jobs.push(Job::open(context, claim, claim.prepare(context).await?)?);
     }
     tokio::select! {
-        Err(error) = try_join_all(jobs.iter().map(Job::follow)) => return Err(error),
+        Err(error) = join::try_all(jobs.iter().map(Job::follow)) => return Err(error),
         never = context.progress.show(&jobs) => match never {},
         result = synchronize(context, &jobs) => result?,
     }
-    try_join_all(jobs.iter().map(Job::checkpoint)).await?;
+    join::try_all(jobs.iter().map(Job::checkpoint)).await?;
     if context.arguments.cutover.cutover {
         cutover::commit(context, &jobs).await?;
     }
@@ -95,7 +95,7 @@ async fn migrate<'a>(context: &'a Context<'a>, claims: &'a [Claim<'a>]) -> Resul
 }
 
 async fn synchronize(context: &Context<'_>, jobs: &[Job<'_>]) -> Result {
-    try_join_all(jobs.iter().map(Job::synchronize)).await?;
+    join::try_all(jobs.iter().map(Job::synchronize)).await?;
     if context.arguments.cutover.cutover {
         return Box::pin(drain::drain(context, jobs)).await;
     }

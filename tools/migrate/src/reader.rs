@@ -9,9 +9,10 @@ mod tests;
 
 use crate::api::{Api, elements, text};
 use crate::error::{Error, Result};
+use evenkeel_host::join;
 use evenkeel_model::backoff::Backoff;
+use evenkeel_model::cold::{CollectByInsert, SortedMap};
 use futures_util::StreamExt;
-use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -68,7 +69,7 @@ pub struct Position {
 }
 
 /// Positions by shard ID.
-pub type Positions = BTreeMap<String, Position>;
+pub type Positions = SortedMap<String, Position>;
 
 /// The receiver of a stream's records.
 pub trait Consumer {
@@ -141,7 +142,7 @@ impl<'a> Reader<'a> {
                 .insert(id.to_owned(), Position { cursor, parent, read_ms, record_ms: None });
             Ok(())
         };
-        try_join_all(shards.iter().map(&open)).await?;
+        join::try_all(shards.iter().map(&open)).await?;
         Ok(reader)
     }
 
@@ -212,7 +213,7 @@ impl<'a> Reader<'a> {
             .iter()
             .filter(|(_, position)| wanted(position))
             .map(|(id, _)| id.clone())
-            .collect()
+            .collect_by_insert()
     }
 
     /// Adds the shards that are new since the listing at `previous_ms`, and forgets finished ones that have expired.

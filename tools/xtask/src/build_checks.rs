@@ -10,8 +10,6 @@ use crate::workspace::Workspace;
 /// The future of `Client::manage`, as `nm` prints it.
 const MANAGE: &str =
     "evenkeel_client_core::audit::<impl evenkeel_client_core::client::Client>::manage::{{closure}}";
-/// The one crate that proptest needs with more features than the program. Only the program's log filter links it.
-const PROPTEST_SHARES: &str = "#regex-syntax@";
 /// Pages of the client's reference, how their entries start, and how many they may have.
 const CLIENT_API_MAX: [(&str, &str, usize); 2] =
     [("all.html", "<li><a href=\"", 120), ("struct.Client.html", "class=\"code-header\">pub ", 27)];
@@ -45,10 +43,7 @@ pub fn quick_tier_reuses_the_program(workspace: &Workspace) -> Result<(), Failur
     let mut count = 0;
     for call in Selection::quick(Profile::Dev).calls {
         for unit in units(workspace, call)? {
-            if !program.contains(&unit)
-                && program.iter().any(|built| built.pkg_id == unit.pkg_id)
-                && !unit.pkg_id.contains(PROPTEST_SHARES)
-            {
+            if !program.contains(&unit) && program.iter().any(|built| built.pkg_id == unit.pkg_id) {
                 println!(
                     "the quick tier compiles {} again, with the features {:?}",
                     unit.pkg_id, unit.features

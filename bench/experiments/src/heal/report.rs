@@ -8,9 +8,9 @@ use crate::plot::{Marker, Scale, Series, Span, Timeline};
 use crate::recording::{Faults, Figures, Recording};
 use crate::report::Goal;
 use evenkeel_load::Kind;
+use evenkeel_model::cold::SortedMap;
 use serde::Serialize;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::path::Path;
@@ -37,7 +37,7 @@ pub struct Report {
     overloaded_since_seconds: Option<f64>,
     losses: Vec<Loss>,
     rows: Vec<Row>,
-    faults: BTreeMap<String, Faults>,
+    faults: SortedMap<String, Faults>,
     aims: Vec<Goal>,
     clients: Vec<TimeSlice>,
     groups: Vec<GroupsAt>,

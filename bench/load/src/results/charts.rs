@@ -2,7 +2,7 @@
 
 use super::{Figures, Step, TimeSlice};
 use crate::Kind;
-use std::collections::BTreeSet;
+use evenkeel_model::cold::SortedSet;
 
 /// A named line and its points.
 pub type Line = (String, Vec<(f64, f64)>);
@@ -37,7 +37,7 @@ impl Panel {
 /// latency is the age of the oldest operation in flight.
 pub fn over_time(turns: &[TimeSlice]) -> Vec<Panel> {
     let kinds = turns.iter().flat_map(|turn| turn.operations.keys().chain(turn.oldest_in_flight_us.keys()));
-    let kinds: BTreeSet<Kind> = kinds.copied().collect();
+    let kinds: SortedSet<Kind> = kinds.copied().collect();
     let by_kind = |value: &Reading<'_>| -> Vec<Line> {
         let of_kind = |kind: &Kind| {
             line(kind.name(), turns, |turn| {
@@ -85,8 +85,8 @@ fn line(name: &str, turns: &[TimeSlice], value: impl Fn(&TimeSlice) -> Option<f6
 /// For each operation kind, the p50 and p99 of each workload against offered load. These are figures 5 and 6 of Elhemali
 /// et al., "Amazon DynamoDB" (USENIX ATC 2022).
 pub fn against_load(steps: &[Step]) -> Vec<Panel> {
-    let kinds: BTreeSet<Kind> = steps.iter().flat_map(|step| step.operations.keys().copied()).collect();
-    let workloads: BTreeSet<&String> = steps.iter().filter_map(|step| step.workload.as_ref()).collect();
+    let kinds: SortedSet<Kind> = steps.iter().flat_map(|step| step.operations.keys().copied()).collect();
+    let workloads: SortedSet<&String> = steps.iter().filter_map(|step| step.workload.as_ref()).collect();
     let panel = |kind: Kind| {
         let line = |workload: &String, name: &str, of: fn(&Figures) -> f64| {
             let steps = steps.iter().filter(|step| step.workload.as_ref() == Some(workload));

@@ -11,7 +11,7 @@ pub use super::ratio::Verdict;
 use super::ratio::{Ratio, paired, unpaired, unpaired_by};
 use super::{Figures, Step, median};
 use crate::Kind;
-use std::collections::{BTreeMap, BTreeSet};
+use evenkeel_model::cold::{SortedMap, SortedSet};
 
 /// A single stall is never significant among samples, yet must not pass. A latency that grows by this factor and by this
 /// time is therefore worse in any case. The time is above the pauses of a shared machine or disk.
@@ -29,7 +29,7 @@ const RATE_OPERATIONS_MIN: u64 = 1_000;
 const STANDARD_ERRORS_MIN: f64 = 3.0;
 
 /// The seconds or rounds of the baseline, and those of the other run.
-pub type Samples<'a> = [Vec<&'a BTreeMap<Kind, Figures>>; 2];
+pub type Samples<'a> = [Vec<&'a SortedMap<Kind, Figures>>; 2];
 
 /// One metric of both runs.
 #[derive(Clone, Debug)]
@@ -194,7 +194,7 @@ fn errors(steps: [&Step; 2], threshold: f64) -> Option<Row> {
 
 /// A row for every measure of every kind that occurs. One without a verdict is followed by that of the successes.
 fn rows(samples: &Samples<'_>, row: impl Fn(Kind, &Measure) -> Option<Row>) -> Vec<Row> {
-    let kinds: BTreeSet<Kind> = samples.iter().flatten().flat_map(|sample| sample.keys().copied()).collect();
+    let kinds: SortedSet<Kind> = samples.iter().flatten().flat_map(|sample| sample.keys().copied()).collect();
     let mut rows = Vec::new();
     for kind in kinds {
         for measure in &MEASURES {
@@ -215,7 +215,7 @@ fn mean(values: Vec<f64>) -> Option<f64> {
 
 impl Measure {
     /// Without operations there is a rate, but no latency.
-    fn value(&self, operations: &BTreeMap<Kind, Figures>, kind: Kind) -> Option<f64> {
+    fn value(&self, operations: &SortedMap<Kind, Figures>, kind: Kind) -> Option<f64> {
         let figures = operations.get(&kind).filter(|figures| {
             if self.includes_failures() { figures.has_latencies() } else { figures.successes > 0 }
         });
@@ -226,13 +226,13 @@ impl Measure {
         self.of_successes.is_some()
     }
 
-    fn is_lower_bound(&self, operations: &BTreeMap<Kind, Figures>, kind: Kind) -> bool {
+    fn is_lower_bound(&self, operations: &SortedMap<Kind, Figures>, kind: Kind) -> bool {
         self.includes_failures()
             && operations.get(&kind).is_some_and(|figures| figures.is_lower_bound((self.of)(figures)))
     }
 
     /// Whether the true values behind the samples' lower bounds could raise their median.
-    fn is_median_lower_bound(&self, samples: &[&BTreeMap<Kind, Figures>], kind: Kind) -> bool {
+    fn is_median_lower_bound(&self, samples: &[&SortedMap<Kind, Figures>], kind: Kind) -> bool {
         let least = samples.iter().filter_map(|sample| self.value(sample, kind));
         let most = samples.iter().filter_map(|sample| {
             if self.is_lower_bound(sample, kind) { Some(f64::INFINITY) } else { self.value(sample, kind) }

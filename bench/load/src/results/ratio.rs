@@ -5,6 +5,7 @@
 
 use super::median;
 use crate::random::Random;
+use evenkeel_model::cold::IndirectSort;
 use std::fmt;
 
 const RESAMPLES: usize = 1_000;
@@ -89,7 +90,7 @@ fn ratio(count: usize, median: Option<f64>, again: impl FnMut() -> Option<f64>) 
         return Ratio { median, low: 0.0, high: f64::INFINITY };
     }
     let mut drawn: Vec<f64> = std::iter::repeat_with(again).take(RESAMPLES).flatten().collect();
-    drawn.sort_by(f64::total_cmp);
+    drawn.sort_indirect_by(f64::total_cmp);
     Ratio { median, low: drawn[RESAMPLES / 40], high: drawn[RESAMPLES - 1 - RESAMPLES / 40] }
 }
 

@@ -6,9 +6,9 @@
 use super::{Figures, TimeSlice, seconds};
 use crate::interval::keep_longest;
 use crate::{Interval, Kind, Latencies, MachineStalls};
+use evenkeel_model::cold::SortedMap;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer, Serializer, V2Serializer};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum number of buckets. Buckets of different stages are never merged.
@@ -32,8 +32,8 @@ struct OpenSlice {
     stage: usize,
     from: Duration,
     until: Duration,
-    operations: BTreeMap<Kind, Operations>,
-    oldest_in_flight_us: BTreeMap<Kind, f64>,
+    operations: SortedMap<Kind, Operations>,
+    oldest_in_flight_us: SortedMap<Kind, f64>,
     machine_stalls: MachineStalls,
 }
 
@@ -111,7 +111,7 @@ impl OpenSlice {
         self.machine_stalls.add(next.machine_stalls);
     }
 
-    fn add_operations(&mut self, more: &BTreeMap<Kind, Latencies>) {
+    fn add_operations(&mut self, more: &SortedMap<Kind, Latencies>) {
         let mut both = self.latencies();
         for (kind, latencies) in more {
             both.entry(*kind).or_default().add(latencies);
@@ -119,7 +119,7 @@ impl OpenSlice {
         self.operations = pack_all(&both, seconds(self.from, self.until));
     }
 
-    fn latencies(&self) -> BTreeMap<Kind, Latencies> {
+    fn latencies(&self) -> SortedMap<Kind, Latencies> {
         let unpacked = self.operations.iter().map(|(kind, operations)| {
             let latencies = Latencies {
                 intended_ns: unpack(&operations.intended_ns),
@@ -135,7 +135,7 @@ impl OpenSlice {
     }
 }
 
-fn pack_all(latencies: &BTreeMap<Kind, Latencies>, seconds: f64) -> BTreeMap<Kind, Operations> {
+fn pack_all(latencies: &SortedMap<Kind, Latencies>, seconds: f64) -> SortedMap<Kind, Operations> {
     let packed = |latencies: &Latencies| Operations {
         figures: Figures::new(latencies, seconds),
         intended_ns: pack(&latencies.intended_ns),

@@ -1,8 +1,8 @@
 //! Runs a process under callgrind, and reads what it has executed since the last reading.
 
 use crate::error::{BenchError, InPhase};
+use evenkeel_model::cold::SortedMap;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ pub struct Profile {
     #[serde(flatten)]
     pub events: Events,
     /// The instructions of each function, without those of its callees.
-    pub functions: BTreeMap<String, f64>,
+    pub functions: SortedMap<String, f64>,
 }
 
 /// A process that [`command`] has started.

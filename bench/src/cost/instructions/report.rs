@@ -4,11 +4,11 @@ use super::callgrind::Profile;
 use super::{Case, Interface};
 use crate::error::{BenchError, InPhase};
 use clap::ValueEnum;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_report::figure;
 use object::read::elf::ElfFile64;
 use object::{Endianness, Object, ObjectSection};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
@@ -86,10 +86,10 @@ impl Report {
         Ok(Report { binary: binary.to_owned(), compiler, valgrind, instruction_rows: Vec::new(), earlier })
     }
 
-    pub fn add(&mut self, label: Label, rounds_by_role: BTreeMap<Role, Vec<Profile>>) {
+    pub fn add(&mut self, label: Label, rounds_by_role: SortedMap<Role, Vec<Profile>>) {
         for (role, mut rounds) in rounds_by_role {
             rounds
-                .sort_unstable_by(|one, other| one.events.instructions.total_cmp(&other.events.instructions));
+                .sort_indirect_by(|one, other| one.events.instructions.total_cmp(&other.events.instructions));
             let range = match &rounds[..] {
                 [least, .., most] => Some(most.events.instructions - least.events.instructions),
                 _ => None,
@@ -118,7 +118,7 @@ impl Row {
         difference.add(&earlier.profile, -1.0);
         let mut changes = Vec::from_iter(difference.functions);
         changes.retain(|(_, change)| change.abs() >= FUNCTION_INSTRUCTIONS_MIN);
-        changes.sort_unstable_by(|(_, one), (_, other)| other.abs().total_cmp(&one.abs()));
+        changes.sort_indirect_by(|(_, one), (_, other)| other.abs().total_cmp(&one.abs()));
         changes.truncate(CHANGES_SHOWN);
         changes
     }

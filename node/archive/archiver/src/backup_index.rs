@@ -9,10 +9,11 @@ use crate::names::{backups, job_in};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::cold::{CollectByInsert, SortedMap, SortedSet};
 use evenkeel_model::{Backup, BackupKind, ClusterId, ItemView, JobId, TableId};
 use evenkeel_wire::message::{NewestBackup, SystemBackup, SystemBackups};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,11 +23,11 @@ const NS_PER_MS: u64 = 1_000_000;
 
 pub struct BackupIndex<D: Disk, R: Runtime> {
     context: Rc<ArchiveContext<D, R>>,
-    summaries: RefCell<BTreeMap<JobId, Summary>>,
+    summaries: RefCell<SortedMap<JobId, Summary>>,
     /// The gaps of each table with backups.
-    gaps: RefCell<BTreeMap<TableId, ListedGaps>>,
+    gaps: RefCell<SortedMap<TableId, ListedGaps>>,
     /// The time of each table's newest backup in Unix milliseconds, once the store has listed them.
-    newest_ms: RefCell<Option<BTreeMap<TableId, u64>>>,
+    newest_ms: RefCell<Option<SortedMap<TableId, u64>>>,
 }
 
 struct ListedGaps {
@@ -92,7 +93,7 @@ impl<D: Disk, R: Runtime> BackupIndex<D, R> {
         let context = &*self.context;
         let timeline = context.timeline();
         let mut own = self.list(|summary| summary.timeline == timeline).await?;
-        let tables: BTreeSet<TableId> = own.values().map(|summary| summary.table).collect();
+        let tables: BTreeSet<TableId> = own.values().map(|summary| summary.table).collect_by_insert();
         let now_ns = context.runtime.now_ns();
         self.gaps.borrow_mut().retain(|table, _| tables.contains(table));
         let read_gaps = async |table: TableId| {
@@ -110,7 +111,7 @@ impl<D: Disk, R: Runtime> BackupIndex<D, R> {
         own.retain(|_, summary| {
             gaps.get(&summary.table).is_none_or(|gaps| Gap::at(&gaps.spans, summary.time_ms).is_none())
         });
-        let mut newest_ms = BTreeMap::new();
+        let mut newest_ms = SortedMap::new();
         for summary in own.values() {
             let time_ms = newest_ms.entry(summary.table).or_default();
             *time_ms = summary.time_ms.max(*time_ms);
@@ -148,9 +149,9 @@ impl<D: Disk, R: Runtime> BackupIndex<D, R> {
     async fn list(
         &self,
         matches: impl Fn(&Summary) -> bool,
-    ) -> Result<BTreeMap<JobId, Summary>, ObjectError> {
+    ) -> Result<SortedMap<JobId, Summary>, ObjectError> {
         let names = self.context.store_proxy.names(backups(self.context.cluster)).await?;
-        let ids: BTreeSet<JobId> = names.iter().filter_map(|name| job_in(name)).collect();
+        let ids: SortedSet<JobId> = names.iter().filter_map(|name| job_in(name)).collect();
         self.summaries.borrow_mut().retain(|id, _| ids.contains(id));
         let now_ms = self.context.shard.wall_ns() / NS_PER_MS;
         let is_wanted =

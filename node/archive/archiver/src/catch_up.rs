@@ -10,13 +10,13 @@ use crate::request::RebuildError;
 use crate::upload::{UploadDecision, Uploader};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Generation, PartitionId, TableId};
 use evenkeel_storage::{LogRead, Position};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// For each requested partition, its table and its last entry known to be chosen.
-type Ends = BTreeMap<(PartitionId, Generation), (Option<TableId>, Option<Position>)>;
+type Ends = SortedMap<(PartitionId, Generation), (Option<TableId>, Option<Position>)>;
 
 impl<D: Disk, R: Runtime> Uploader<D, R> {
     /// Uploads each run's entries after the given position.

@@ -17,6 +17,7 @@ use crate::limits::BUFFER_BYTES_MAX;
 use crate::log_run::{LogRun, continues};
 use crate::mutants;
 use evenkeel_host::Runtime;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{Generation, PartitionId, Slot, TableId, Timestamp};
 use evenkeel_partition::row_of;
 use evenkeel_storage::wal::record::{RecordKind, RecordView};
@@ -305,7 +306,7 @@ impl<R: Runtime> Collector<R> {
     pub fn longest(&self, bytes_max: usize) -> BTreeSet<PartitionId> {
         let mut bytes = self.record_bytes();
         let mut runs: Vec<&LogRun> = self.runs().collect();
-        runs.sort_by_key(|log_run| log_run.record_bytes());
+        runs.sort_indirect_by_key(|log_run| log_run.record_bytes());
         let mut longest = BTreeSet::new();
         while bytes > bytes_max
             && let Some(log_run) = runs.pop()

@@ -3,15 +3,15 @@
 use crate::request::{RebuildError, RebuildLimit, RebuildRequest};
 use crate::snapshots::Snapshots;
 use evenkeel_host::{Disk, Runtime};
-use std::collections::BTreeSet;
+use evenkeel_model::cold::SortedSet;
 use std::rc::Rc;
 
 impl<D: Disk, R: Runtime> Snapshots<D, R> {
     /// Converts the partitions that are led here, one at a time. Never returns, because leadership moves.
     pub(crate) async fn convert(self: Rc<Self>) {
-        let mut converted = BTreeSet::new();
+        let mut converted = SortedSet::new();
         loop {
-            let partitions: BTreeSet<_> = self
+            let partitions: SortedSet<_> = self
                 .context
                 .shard
                 .partitions()
@@ -19,7 +19,9 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
                 .map(|held| (held.row().id, held.row().generation))
                 .collect();
             converted.retain(|partition| partitions.contains(partition));
-            for (id, generation) in &partitions - &converted {
+            let mut left = partitions;
+            left.retain(|partition| !converted.contains(partition));
+            for (id, generation) in left {
                 let led_here = self
                     .context
                     .led_here(id, generation)

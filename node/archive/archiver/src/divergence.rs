@@ -14,11 +14,11 @@ use crate::log_run::continues;
 use crate::names::{Folder, LogName, SnapshotName};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::Partition;
 use evenkeel_storage::wal::record::{RecordKind, RecordView};
 use evenkeel_storage::{LogRead, Position};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Evidence that a partition's archive holds another history, with the archive's last slot.
@@ -29,7 +29,7 @@ pub(crate) enum Divergence {
 }
 
 /// The verdict on each partition whose leader was confirmed.
-pub(crate) type Verdicts = BTreeMap<PartitionId, Option<Divergence>>;
+pub(crate) type Verdicts = SortedMap<PartitionId, Option<Divergence>>;
 
 /// The search of the WAL for the chosen entry that an archive ends with, or for its successor.
 struct Search {
@@ -102,7 +102,7 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
             Ok::<_, ObjectError>(applied.map(|applied| (row.id, search(applied))))
         };
         let mut verdicts = Verdicts::new();
-        let mut searches = BTreeMap::new();
+        let mut searches = SortedMap::new();
         for ends in at_most(PARTITIONS_AT_ONCE, partitions.into_iter().map(read_ends)).await {
             let Some((id, search)) = ends? else { continue };
             let Search { archived, applied, .. } = search;
@@ -122,7 +122,7 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
         Ok(verdicts)
     }
 
-    async fn search_wal(&self, mut searches: BTreeMap<PartitionId, Search>, verdicts: &mut Verdicts) {
+    async fn search_wal(&self, mut searches: SortedMap<PartitionId, Search>, verdicts: &mut Verdicts) {
         // A WAL failure stops the shard, including this task.
         let _ = self.engine.until_written().await;
         let end = self.engine.wal().next_frame();

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, ObjectListing, Objects, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus, partitions_prefix, tables_prefix};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::time::time_text;
 use evenkeel_model::{ClusterId, ItemView, Part, PartitionId, Source, TableId, Timestamp, encode_item};
 use evenkeel_wire::message::TableRestorePoint;
@@ -77,7 +78,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
 impl Reader {
     async fn restore_point(&self, name: &str, left_ms: u64) -> Result<TableRestorePoint, PointError> {
         let watermarks = Watermarks::read(self, self.timeline).await?;
-        let watermarks = watermarks.unwrap_or(Watermarks { since: self.time, partitions: BTreeMap::new() });
+        let watermarks = watermarks.unwrap_or(Watermarks { since: self.time, partitions: SortedMap::new() });
         if watermarks.written_until().0 / NS_PER_MS > left_ms {
             return Err(PointError::Concurrent);
         }

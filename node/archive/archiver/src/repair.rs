@@ -18,10 +18,10 @@ use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
 use crate::snapshots::{LOST_FROM_START, LostInterval, Snapshots};
 use crate::waiters::Waiters;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_wire::message::{ArchiveHole, CheckArchive, HoleSearch};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub struct Repairs<D: Disk, R: Runtime> {
     waiters: Rc<Waiters<D, R>>,
     snapshots: Rc<Snapshots<D, R>>,
     /// The partitions that have a task.
-    repairs: RefCell<BTreeMap<PartitionId, Repair>>,
+    repairs: RefCell<SortedMap<PartitionId, Repair>>,
 }
 
 #[derive(Default)]

@@ -8,14 +8,14 @@ use crate::limits::{PARTITIONS_AT_ONCE, SAMPLE_TIMEOUT, SAMPLES_PENDING_MAX};
 use crate::mutants;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Generation, PartitionId, Slot, TableId, Timestamp};
 use evenkeel_partition::Partition;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 #[derive(Default)]
-pub(crate) struct RestorableTimes(RefCell<BTreeMap<PartitionId, Progress>>);
+pub(crate) struct RestorableTimes(RefCell<SortedMap<PartitionId, Progress>>);
 
 /// A partition that must be archived up to a slot now.
 pub(crate) struct UrgentUpload {

@@ -12,6 +12,7 @@ use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest, Re
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, RowError};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{
     AttributeValue, Attributes, ItemError, ItemView, PartitionId, Source, encode_item, system_rows,
 };
@@ -20,7 +21,6 @@ use evenkeel_storage::{KeyAndImage, PartitionError};
 use evenkeel_wire::message::BeginWithContent;
 use evenkeel_wire::refusal::RestoreProgress;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 /// Loads in progress, and finished ones whose result has not been polled.
 pub struct Loads<D: Disk, R: Runtime> {
     context: Rc<ArchiveContext<D, R>>,
-    loads: RefCell<BTreeMap<PartitionId, Rc<Load>>>,
+    loads: RefCell<SortedMap<PartitionId, Rc<Load>>>,
 }
 
 /// The load of one partition.

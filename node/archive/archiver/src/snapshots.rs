@@ -10,6 +10,7 @@ use crate::snapshot_writer::{Destination, SnapshotWriter};
 use crate::staleness::{LogsToReplay, overdue_bytes};
 use bytes::Bytes;
 use evenkeel_host::{Disk, ObjectError, Runtime};
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::{Job, Partition};
 use evenkeel_storage::{
@@ -32,7 +33,7 @@ pub(crate) struct Snapshots<D: Disk, R: Runtime> {
     queued: RefCell<BTreeSet<PartitionId>>,
     in_flight: RefCell<BTreeSet<PartitionId>>,
     /// Partitions whose archive could not be read for a snapshot, until [`Repairs`](crate::repair::Repairs) takes them.
-    pub unreadable: RefCell<BTreeSet<(PartitionId, Generation)>>,
+    pub unreadable: RefCell<SortedSet<(PartitionId, Generation)>>,
     /// Each partition's logs since its last snapshot.
     pub logs: LogsToReplay,
 }

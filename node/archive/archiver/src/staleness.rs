@@ -9,16 +9,16 @@ use crate::limits::{
 };
 use crate::names::Folder;
 use crate::plan::Plan;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{PartitionId, Timestamp};
 use std::cell::RefCell;
-use std::collections::HashMap;
 
 /// 2^64 divided by the golden ratio. Its multiples are evenly spread, and far apart for consecutive ids.
 const GOLDEN_STEP: u64 = 0x9E37_79B9_7F4A_7C15;
 
 /// Each partition's logs since its last snapshot.
 #[derive(Default)]
-pub(crate) struct LogsToReplay(RefCell<HashMap<PartitionId, RestoreLogs>>);
+pub(crate) struct LogsToReplay(RefCell<SortedMap<PartitionId, RestoreLogs>>);
 
 /// A partition's share of the logs that its restores read.
 #[derive(Clone, Copy, Debug, Default)]

@@ -13,9 +13,9 @@ use crate::store_proxy::{Request, Responder, Shared, StoreProxy};
 use bytes::Bytes;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Mutant, ObjectError, ObjectListing, Objects, Runtime};
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::{ClusterId, Generation};
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -153,7 +153,7 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
     }
 
     async fn plan(&self, wanted: &RebuildRequest) -> Result<Plan, RebuildError> {
-        self.archive().plan(wanted, &BTreeSet::new()).await
+        self.archive().plan(wanted, &SortedSet::new()).await
     }
 
     async fn rebuild(

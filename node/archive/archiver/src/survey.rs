@@ -16,9 +16,10 @@ use crate::waiters::Waiters;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::{CollectByInsert, SortedMap, SortedSet};
 use evenkeel_wire::message::{ArchiveHole, ArchiveProgress, HoleSearch, SurveyArchive};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 pub struct Surveys<D: Disk, R: Runtime> {
@@ -29,7 +30,7 @@ pub struct Surveys<D: Disk, R: Runtime> {
     verifications: Rc<Verifications<D, R>>,
     restorable: RestorableTimes,
     /// For each hole, the end of the WAL when this shard first heard of it. The entry cannot be after that.
-    horizons: RefCell<BTreeMap<ArchiveHole, u64>>,
+    horizons: RefCell<SortedMap<ArchiveHole, u64>>,
 }
 
 impl<D: Disk, R: Runtime> Surveys<D, R> {
@@ -68,7 +69,7 @@ impl<D: Disk, R: Runtime> Surveys<D, R> {
         };
         unless(context.closing.closed(), context.runtime.within(SURVEY_WAIT, uploads)).await;
         progress.is_flushed |= context.runtime.mutant_enabled(mutants::LEAVES_UNFLUSHED);
-        let mut holes: BTreeSet<ArchiveHole> =
+        let mut holes: SortedSet<ArchiveHole> =
             self.uploader.unsent_runs().iter().filter_map(RunSummary::open_hole).collect();
         holes.extend(self.repairs.open_holes());
         let (mut restorable_ms, handovers) = self.restorable.confirmed(context);
@@ -115,7 +116,7 @@ impl<D: Disk, R: Runtime> Surveys<D, R> {
             return;
         }
         self.waiters.request_uploads(urgent.iter().map(|upload| (upload.partition, upload.generation))).await;
-        self.want(&urgent.iter().map(|upload| upload.partition).collect());
+        self.want(&urgent.iter().map(|upload| upload.partition).collect_by_insert());
         let are_archived = || {
             let log = self.context.log.borrow();
             urgent.retain(|upload| log.known(upload.partition).is_none_or(|known| known.slot < upload.slot));
@@ -138,7 +139,7 @@ impl<D: Disk, R: Runtime> Surveys<D, R> {
         if holes.is_empty() {
             return;
         }
-        let results: BTreeMap<ArchiveHole, HoleSearch> = holes.iter().copied().collect();
+        let results: SortedMap<ArchiveHole, HoleSearch> = holes.iter().copied().collect();
         for log_run in self.context.log.borrow_mut().runs_mut() {
             let result = log_run.summary().open_hole().and_then(|hole| results.get(&hole));
             match (&mut log_run.hole, result) {
@@ -152,7 +153,7 @@ impl<D: Disk, R: Runtime> Surveys<D, R> {
     /// Starts the uploads that may fill holes, and returns those holes.
     fn search(&self, holes: &[(ArchiveHole, HoleSearch)]) -> Vec<ArchiveHole> {
         let (end, earlier) = (self.context.engine.wal().next_frame(), self.horizons.take());
-        let horizons: BTreeMap<ArchiveHole, u64> =
+        let horizons: SortedMap<ArchiveHole, u64> =
             holes.iter().map(|(hole, _)| (*hole, earlier.get(hole).copied().unwrap_or(end))).collect();
         if horizons.is_empty() {
             return Vec::new();
@@ -161,7 +162,7 @@ impl<D: Disk, R: Runtime> Surveys<D, R> {
         if self.context.runtime.mutant_enabled(mutants::HOLDER_SILENT) {
             return Vec::new();
         }
-        let waiting: BTreeSet<PartitionId> = horizons.keys().map(|hole| hole.partition).collect();
+        let waiting: BTreeSet<PartitionId> = horizons.keys().map(|hole| hole.partition).collect_by_insert();
         let mut runs = self.uploader.unsent_runs();
         runs.retain(|run| run.is_over || waiting.contains(&run.partition));
         let (mut held, mut wanted) = (Vec::new(), BTreeSet::new());

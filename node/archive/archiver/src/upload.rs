@@ -17,6 +17,7 @@ use bytes::Bytes;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::Job;
 use evenkeel_storage::limits::ROTATION_INTERVAL;
@@ -51,7 +52,7 @@ pub(crate) struct Uploader<D: Disk, R: Runtime> {
     /// The runs that are being uploaded, which the collector does not have meanwhile.
     uploading: RefCell<Vec<RunSummary>>,
     /// The holes that no shard could fill in the last survey.
-    pub(crate) unheld: RefCell<BTreeSet<ArchiveHole>>,
+    pub(crate) unheld: RefCell<SortedSet<ArchiveHole>>,
 }
 
 /// Reasons to upload early.

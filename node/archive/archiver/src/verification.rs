@@ -19,13 +19,13 @@ use crate::snapshots::{Content, LostInterval, SnapshotError, Snapshots};
 use crate::waiters::Waiters;
 use bytes::Bytes;
 use evenkeel_host::{Disk, RateLimiter, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Generation, PartitionId, Slot};
 use evenkeel_partition::{Agreement, Partition};
 use evenkeel_storage::{Activity, attributed};
 use evenkeel_wire::message::{KeyRange, ReferenceCompared};
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 use tokio::sync::{Notify, Semaphore};
@@ -43,14 +43,14 @@ pub struct Verifications<D: Disk, R: Runtime> {
     /// Limits the reads of the periodic comparisons.
     rate: RateLimiter,
     /// Each partition's newest consistency point at which all replicas agreed.
-    marks: RefCell<BTreeMap<PartitionId, Agreement>>,
+    marks: RefCell<SortedMap<PartitionId, Agreement>>,
     new: Notify,
     /// The partition checked last.
     last: Cell<PartitionId>,
     /// The latest on-demand comparisons.
-    compared: RefCell<BTreeMap<PartitionId, ReferenceCompared>>,
+    compared: RefCell<SortedMap<PartitionId, ReferenceCompared>>,
     /// When each partition was last found equal to its archive, in Unix milliseconds.
-    matched_ms: RefCell<BTreeMap<PartitionId, u64>>,
+    matched_ms: RefCell<SortedMap<PartitionId, u64>>,
 }
 
 /// Key ranges that contain differences.

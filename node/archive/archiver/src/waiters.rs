@@ -4,12 +4,12 @@ use crate::context::{ArchiveContext, ArchiverError};
 use crate::limits::COMMAND_TIMEOUT;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Generation, PartitionId, Slot, TableId, Timestamp};
 use evenkeel_partition::{Partition, WriteError};
 use evenkeel_storage::Position;
 use evenkeel_wire::message::ArchiveUpTo;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -24,9 +24,9 @@ const ENDED_NS: u64 = 600_000_000_000;
 /// Pending upload requests.
 pub struct Waiters<D: Disk, R: Runtime> {
     context: Rc<ArchiveContext<D, R>>,
-    wanted: RefCell<BTreeMap<PartitionId, Waiter>>,
+    wanted: RefCell<SortedMap<PartitionId, Waiter>>,
     /// For each closed time, the slot after which all entries are later.
-    ended: RefCell<BTreeMap<PartitionId, End>>,
+    ended: RefCell<SortedMap<PartitionId, End>>,
     new: Notify,
     /// Notified after each poll, which may have advanced the archived position.
     polled: Notify,

@@ -12,8 +12,8 @@ use crate::request::RebuildError;
 use bytes::{Buf, BufMut, Bytes};
 use evenkeel_host::Objects;
 use evenkeel_host::join::at_most;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{ClusterId, PartitionId, ShardAddr, Slot, Timestamp};
-use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The magic and the format version.
@@ -44,7 +44,7 @@ pub struct Watermarks {
     /// When the first one was written.
     pub since: Timestamp,
     /// The newest one of each partition.
-    pub partitions: BTreeMap<PartitionId, Watermark>,
+    pub partitions: SortedMap<PartitionId, Watermark>,
 }
 
 fn folder(cluster: ClusterId) -> String {
@@ -71,7 +71,7 @@ impl Watermarks {
     pub async fn read(store: &impl Objects, cluster: ClusterId) -> Result<Option<Watermarks>, RebuildError> {
         let objects = Archive::of(store).list(&folder(cluster), "").await?;
         let contents = at_most(GETS_MAX, objects.iter().map(|object| store.get(&object.name))).await;
-        let mut all = Watermarks { since: Timestamp(u64::MAX), partitions: BTreeMap::new() };
+        let mut all = Watermarks { since: Timestamp(u64::MAX), partitions: SortedMap::new() };
         for (object, content) in objects.iter().zip(contents) {
             let shard = Watermarks::decode(&content?).map_err(|reason| RebuildError::Corrupt {
                 name: object.name.clone(),

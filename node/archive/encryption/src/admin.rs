@@ -10,12 +10,13 @@ use evenkeel_archive_format::{RebuildError, RebuildRequest, plan};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::Backup;
+use evenkeel_model::cold::CollectByInsert;
+use evenkeel_tasks::spawn_local;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
-use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 /// After this long, a status request gets the previous result.
@@ -174,7 +175,7 @@ impl Monitor {
             return Ok(());
         };
         let listed = Archive::of(store).list(&backups(store.keyring.cluster), "").await?;
-        let names: BTreeSet<String> = listed.into_iter().map(|object| object.name).collect();
+        let names: BTreeSet<String> = listed.into_iter().map(|object| object.name).collect_by_insert();
         encrypted.retain(|name| names.contains(name));
         let (unchecked, mut plaintext) = (&names - &encrypted, Vec::new());
         let results = at_most(GETS_MAX, unchecked.iter().map(|name| plaintext_backup(store, name))).await;

@@ -173,5 +173,5 @@ async fn offload<T: Send + 'static>(
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ObjectError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| ObjectError::Transient(error.to_string()))
+    evenkeel_tasks::spawn_blocking(work).await.map_err(|error| ObjectError::Transient(error.to_string()))
 }

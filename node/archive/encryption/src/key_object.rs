@@ -6,7 +6,7 @@ use evenkeel_archive_format::plan::Archive;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_keys::{KeyError, RootKey, Wrapped};
 use evenkeel_model::ClusterId;
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -27,7 +27,7 @@ pub struct KeyName {
 #[derive(Default)]
 pub struct KeyListing {
     /// Each key, and the number of its copies.
-    pub keys: BTreeMap<KeyName, usize>,
+    pub keys: SortedMap<KeyName, usize>,
     pub has_plaintext: bool,
 }
 

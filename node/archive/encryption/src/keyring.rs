@@ -13,7 +13,8 @@ use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_keys::RootKey;
 use evenkeel_model::ClusterId;
-use std::collections::{BTreeMap, BTreeSet};
+use evenkeel_model::cold::{SortedMap, SortedSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -36,7 +37,7 @@ pub struct Keyring {
 
 #[derive(Default)]
 struct State {
-    keys: BTreeMap<DataKeyId, (KeyName, Arc<DataKey>)>,
+    keys: SortedMap<DataKeyId, (KeyName, Arc<DataKey>)>,
     has_plaintext: bool,
     /// Until then, writes need no listing.
     fresh_until: Option<Instant>,
@@ -54,7 +55,7 @@ pub(crate) enum Mode {
 /// The clusters that have an archive in a store, which must not be an [`EncryptedStore`](crate::EncryptedStore).
 pub async fn clusters(store: &impl Objects) -> Result<Vec<ClusterId>, ObjectError> {
     let mut clusters = top_folders(store).await?;
-    let mut later_timelines = BTreeSet::new();
+    let mut later_timelines = SortedSet::new();
     for &cluster in clusters.iter().filter(|_| clusters.len() > 1) {
         later_timelines.extend(timelines_of(store, cluster).await?.into_iter().skip(1).map(|later| later.id));
     }

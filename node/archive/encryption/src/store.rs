@@ -9,9 +9,9 @@ use evenkeel_archive_format::names::{
 };
 use evenkeel_archive_format::plan::Archive;
 use evenkeel_host::{ObjectError, ObjectListing, Objects};
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::{ClusterId, TableId};
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// An archive's store. It reads plaintext and encrypted objects, and writes what the keyring prescribes.
@@ -69,7 +69,7 @@ impl<O: Objects> EncryptedStore<O> {
             return Ok(());
         }
         let listed = KeyListing::read(&self.inner, cluster).await?;
-        let mut ids: BTreeSet<_> = listed.keys.keys().map(|name| name.id).collect();
+        let mut ids: SortedSet<_> = listed.keys.keys().map(|name| name.id).collect();
         // Objects that an earlier restore copied here are under the keys of its target.
         let objects = Archive::of(&self.inner).list(&table_folder(cluster, table), "").await?;
         ids.extend(objects.iter().filter_map(|object| key_in(&object.name)));

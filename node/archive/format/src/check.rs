@@ -7,6 +7,7 @@ use crate::plan::{Archive, plan};
 use crate::rebuild::{cause, rebuild};
 use crate::request::{RebuildError, RebuildRequest, RebuildSummary};
 use evenkeel_host::{ObjectError, Objects};
+use evenkeel_model::cold::CollectByInsert;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -77,7 +78,7 @@ pub async fn check_snapshot(
     })?;
     let parts = folder.parts();
     let listed = Archive::of(store).list(&parts, &format!("{parts}{:016x}", name.slot.0)).await?;
-    let stored: BTreeSet<String> = listed.into_iter().map(|object| object.name).collect();
+    let stored: BTreeSet<String> = listed.into_iter().map(|object| object.name).collect_by_insert();
     match base.parts.iter().map(|part| part.name.in_folder(folder)).find(|part| !stored.contains(part)) {
         Some(part) => Err(corrupt(format!("its part {part} is missing"))),
         None => Ok(()),

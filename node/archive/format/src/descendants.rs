@@ -6,6 +6,7 @@ use crate::plan::Archive;
 use crate::request::RebuildError;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::log::PayloadView;
 use evenkeel_model::log::entry_metadata::children_of;
 use evenkeel_model::log::record::RecordView;
@@ -26,7 +27,7 @@ pub async fn children(
             None => children.push(row),
         }
     }
-    children.sort_by(|one, other| one.lower.cmp(&other.lower));
+    children.sort_indirect_by(|one, other| one.lower.cmp(&other.lower));
     Ok(children)
 }
 

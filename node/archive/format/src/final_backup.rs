@@ -9,6 +9,7 @@ use crate::names::{backups, job_in};
 use crate::request::{RebuildError, RebuildRequest};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{Backup, BackupKind, ClusterId, JobId};
 
 /// Older backups stay, because their ARNs may be in use by now.
@@ -67,7 +68,7 @@ async fn keep_newest(store: &impl Objects, folder: &str, backup: &Backup) -> Res
     let found = at_most(GETS_MAX, ids.into_iter().chain(latest).map(read)).await.into_iter().flatten();
     let mut found: Vec<Backup> =
         found.filter(|other| other.kind == BackupKind::System && table(other) == table(backup)).collect();
-    found.sort_by_key(|other| (other.time, other.id.ms));
+    found.sort_indirect_by_key(|other| (other.time, other.id.ms));
     found.pop();
     for replaced in found {
         store.delete(&name(replaced.id)).await?;

@@ -2,6 +2,7 @@
 
 use crate::names::{GapName, gaps};
 use evenkeel_host::{ObjectError, ObjectListing};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::time::time_text;
 use evenkeel_model::{ClusterId, TableId};
 use std::fmt;
@@ -55,7 +56,7 @@ impl fmt::Display for Gap {
 /// The lost periods that reach into a recovery window, merged and in order. The time before an archive began is not lost.
 pub fn losses_since(earliest_ms: u64, mut spans: Vec<Span>) -> Vec<Span> {
     spans.retain(|&(from_ms, to_ms)| from_ms > 0 && to_ms > earliest_ms);
-    spans.sort_unstable();
+    spans.sort_indirect();
     let mut merged: Vec<Span> = Vec::new();
     for (from_ms, to_ms) in spans {
         match merged.last_mut() {

@@ -23,10 +23,11 @@ use crate::walk::{Group, Walk};
 use evenkeel_host::objects::NAMES_MAX;
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::catalogue::{SequenceRow, TableRow, sequence_key, tables_prefix};
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use evenkeel_model::{Backup, ClusterId, ItemView, PartitionId, TableId, Timestamp};
 use lineage::{Lineage, Times};
 use retained::RetainedObjects;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// The cursor is saved whenever this many objects have been listed.
@@ -181,7 +182,7 @@ impl Retention {
         let store = archive.store;
         let mut moments = archive.moments(self.cluster, timeline, now_ms, &mut self.outcome).await?;
         let known = archive.known(timeline).await;
-        let windows: BTreeMap<_, _> = windows.iter().map(|window| (window.table, window.from_ms)).collect();
+        let windows: SortedMap<_, _> = windows.iter().map(|window| (window.table, window.from_ms)).collect();
         let mut times = |table: TableId| {
             let from_ms = windows.get(&table).unwrap_or(&others_from_ms).saturating_sub(LATE_MS);
             let moments = moments.remove(&table).unwrap_or_default();
@@ -269,8 +270,8 @@ impl<O: Objects> Archive<'_, O> {
         timeline: ClusterId,
         now_ms: u64,
         outcome: &mut Outcome,
-    ) -> Result<BTreeMap<TableId, BTreeSet<Timestamp>>, RebuildError> {
-        let mut moments: BTreeMap<TableId, BTreeSet<Timestamp>> = BTreeMap::new();
+    ) -> Result<SortedMap<TableId, SortedSet<Timestamp>>, RebuildError> {
+        let mut moments: SortedMap<TableId, SortedSet<Timestamp>> = SortedMap::new();
         for object in self.list(&backups(cluster), "").await? {
             let content = match self.store.get(&object.name).await {
                 Err(ObjectError::Absent(_)) => continue,

@@ -12,10 +12,10 @@ use crate::names::{Folder, LogName, SnapshotName, parent_in};
 use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
 use chain::Names;
 use evenkeel_host::{Mutant, ObjectError, ObjectInfo, Objects};
+use evenkeel_model::cold::{IndirectSort, SortedSet};
 use evenkeel_model::log::Position;
 use evenkeel_model::{Slot, Timestamp};
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::pin::Pin;
 
 pub use chain::Junction;
@@ -44,13 +44,13 @@ pub struct Plan {
 /// # Errors
 /// What is missing, or why names cannot be listed.
 pub async fn plan(store: &impl Objects, wanted: &RebuildRequest) -> Result<Plan, RebuildError> {
-    Archive::of(store).plan(wanted, &BTreeSet::new()).await
+    Archive::of(store).plan(wanted, &SortedSet::new()).await
 }
 
 /// Whether these objects hold all entries between two slots, both included.
 pub fn cover(names: &[LogName], first: Slot, last: Slot) -> bool {
     let mut sorted: Vec<&LogName> = names.iter().collect();
-    sorted.sort_unstable_by_key(|name| name.first);
+    sorted.sort_indirect_by_key(|name| name.first);
     let mut next = first;
     for name in sorted {
         if name.first > next {
@@ -81,7 +81,7 @@ impl<'a, O: Objects> Archive<'a, O> {
     pub async fn plan(
         &self,
         wanted: &RebuildRequest,
-        divergent: &BTreeSet<Junction>,
+        divergent: &SortedSet<Junction>,
     ) -> Result<Plan, RebuildError> {
         let search = Search { archive: self, wanted, divergent };
         Ok(search.plan_in(wanted.folder, false).await?.0)
@@ -92,7 +92,7 @@ impl<'a, O: Objects> Archive<'a, O> {
         &self,
         (folder, at): (Folder, Position),
         wanted: &RebuildRequest,
-        divergent: &BTreeSet<Junction>,
+        divergent: &SortedSet<Junction>,
     ) -> Result<Vec<(Folder, LogName)>, RebuildError> {
         let wanted = &RebuildRequest { until: RebuildLimit::Slot(at.slot.next()), ..wanted.clone() };
         let search = Search { archive: self, wanted, divergent };
@@ -156,7 +156,7 @@ type SearchResult = (Plan, bool);
 struct Search<'a, O> {
     archive: &'a Archive<'a, O>,
     wanted: &'a RebuildRequest,
-    divergent: &'a BTreeSet<Junction>,
+    divergent: &'a SortedSet<Junction>,
 }
 
 impl<O: Objects> Search<'_, O> {
@@ -197,7 +197,7 @@ impl<O: Objects> Search<'_, O> {
         let is_whole = |base: &SnapshotName| !self.wanted.without.contains(&base.in_folder(folder));
         let mut usable: Vec<SnapshotName> =
             bases.iter().copied().filter(|base| is_early(base) && is_whole(base)).collect();
-        usable.sort_by_key(|base| Reverse((base.slot, base.is_verified, base.key)));
+        usable.sort_indirect_by_key(|base| Reverse((base.slot, base.is_verified, base.key)));
         usable
     }
 

@@ -17,12 +17,13 @@ use crate::runs::{LatestImages, SnapshotParts};
 use bytes::Bytes;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::log::item_hash;
 use evenkeel_model::system_rows::is_item;
 use replay::{AttemptError, Replay};
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::pin::Pin;
 
 /// Logs fetched concurrently.
 const LOGS_AT_ONCE: usize = 4;
@@ -48,16 +49,27 @@ pub fn cause(error: RebuildError, corrupt: Option<RebuildError>) -> RebuildError
     corrupt.filter(|_| matches!(error, RebuildError::Missing(_))).unwrap_or(error)
 }
 
-struct PageSink<T> {
-    take: T,
+/// An async closure that takes pages. It is erased, so that a rebuild is compiled once for each kind of store.
+trait TakePage {
+    fn take(&mut self, page: Vec<Item>) -> Pin<Box<dyn Future<Output = ControlFlow<()>> + '_>>;
+}
+
+impl<F: AsyncFnMut(Vec<Item>) -> ControlFlow<()>> TakePage for F {
+    fn take(&mut self, page: Vec<Item>) -> Pin<Box<dyn Future<Output = ControlFlow<()>> + '_>> {
+        Box::pin(self(page))
+    }
+}
+
+struct PageSink<'a> {
+    target: &'a mut dyn TakePage,
     /// Whether a page has been emitted.
     is_begun: bool,
 }
 
-impl<T: AsyncFnMut(Vec<Item>) -> ControlFlow<()>> PageSink<T> {
+impl PageSink<'_> {
     async fn emit(&mut self, page: Vec<Item>) -> ControlFlow<()> {
         self.is_begun = true;
-        (self.take)(page).await
+        self.target.take(page).await
     }
 }
 
@@ -67,10 +79,20 @@ impl<O: Objects> Archive<'_, O> {
         scratch: &impl Objects,
         wanted: &RebuildRequest,
         memory_bytes: usize,
-        take: impl AsyncFnMut(Vec<Item>) -> ControlFlow<()>,
+        mut take: impl AsyncFnMut(Vec<Item>) -> ControlFlow<()>,
     ) -> Result<RebuildSummary, RebuildError> {
-        let (mut wanted, mut divergent) = (wanted.clone(), BTreeSet::new());
-        let mut pages = PageSink { take, is_begun: false };
+        self.rebuild_into(scratch, wanted, memory_bytes, &mut take).await
+    }
+
+    async fn rebuild_into(
+        &self,
+        scratch: &impl Objects,
+        wanted: &RebuildRequest,
+        memory_bytes: usize,
+        target: &mut dyn TakePage,
+    ) -> Result<RebuildSummary, RebuildError> {
+        let (mut wanted, mut divergent) = (wanted.clone(), SortedSet::new());
+        let mut pages = PageSink { target, is_begun: false };
         let mut corrupt = None;
         loop {
             let plan = self.plan(&wanted, &divergent).await.map_err(|error| cause(error, corrupt.clone()))?;
@@ -102,7 +124,7 @@ impl<O: Objects> Archive<'_, O> {
     async fn read<S: Objects>(
         &self,
         wanted: &RebuildRequest,
-        divergent: &BTreeSet<Junction>,
+        divergent: &SortedSet<Junction>,
         plan: &Plan,
         reading: &mut Replay<'_, S>,
     ) -> Result<Option<SnapshotManifest>, AttemptError> {
@@ -175,12 +197,12 @@ impl<O: Objects> Archive<'_, O> {
     }
 
     /// Emits the log's changes merged over the snapshot.
-    async fn emit_all<S: Objects, T: AsyncFnMut(Vec<Item>) -> ControlFlow<()>>(
+    async fn emit_all<S: Objects>(
         &self,
         plan: &Plan,
         base: Option<SnapshotManifest>,
         reading: &mut Replay<'_, S>,
-        pages: &mut PageSink<T>,
+        pages: &mut PageSink<'_>,
     ) -> Result<RebuildSummary, AttemptError> {
         let Replay { cut, range, newest, .. } = reading;
         let (lower, upper) = (&range.lower[..], range.upper.as_deref());

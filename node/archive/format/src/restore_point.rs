@@ -11,12 +11,12 @@
 //! as if written then.
 
 use crate::request::RebuildLimit;
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::log::entry_metadata::decided_in;
 use evenkeel_model::log::record::RecordHeader;
 use evenkeel_model::log::{PayloadView, Position};
 use evenkeel_model::system_rows::{SystemRow, kind_of};
 use evenkeel_model::{StoredHeader, Timestamp, stamp_item};
-use std::collections::BTreeSet;
 
 /// The last entry of a restore point, and the transactions open there.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(crate) struct RestorePoint {
     /// Whether there was a later entry.
     is_passed: bool,
     /// Keys of the prepare rows of transactions still unresolved.
-    open: BTreeSet<Box<[u8]>>,
+    open: SortedSet<Box<[u8]>>,
 }
 
 /// How much of an entry belongs to the restore point.
@@ -44,7 +44,7 @@ pub(crate) enum EntryPortion {
 impl RestorePoint {
     /// Starts after an entry; `time` is the greatest timestamp up to it.
     pub fn new(until: RebuildLimit, at: Position, time: Timestamp) -> RestorePoint {
-        RestorePoint { until, at, time, is_passed: false, open: BTreeSet::new() }
+        RestorePoint { until, at, time, is_passed: false, open: SortedSet::new() }
     }
 
     /// Records a row that existed at the start.

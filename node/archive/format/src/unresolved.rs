@@ -6,14 +6,14 @@ use crate::plan::Plan;
 use crate::request::RebuildError;
 use crate::runs::{MergeError, SnapshotParts};
 use evenkeel_host::Objects;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::log::PayloadView;
 use evenkeel_model::log::record::RecordView;
 use evenkeel_model::system_rows::{SystemRow, is_item, kind_of};
 use evenkeel_model::{StoredHeader, Timestamp};
-use std::collections::BTreeMap;
 
 /// When each prepared row was written, by key.
-type PrepareTimes = BTreeMap<Vec<u8>, Timestamp>;
+type PrepareTimes = SortedMap<Vec<u8>, Timestamp>;
 
 /// When the oldest transaction was prepared that is still open at the end of a plan. Those prepared up to `resolved_until`
 /// are known to have ended, so only newer objects are read.

@@ -40,7 +40,7 @@ impl Directory {
         work: impl FnOnce(&Directory) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ObjectError> {
         let this = Arc::clone(self);
-        let result = tokio::task::spawn_blocking(move || work(&this)).await;
+        let result = evenkeel_tasks::spawn_blocking(move || work(&this)).await;
         result.unwrap_or_else(|error| Err(error.into())).map_err(|error| match error.kind() {
             io::ErrorKind::PermissionDenied => ObjectError::Refused(error.to_string()),
             _ => ObjectError::Transient(error.to_string()),

@@ -10,13 +10,17 @@ use crate::settings::{AZURE, GOOGLE, S3, SettingsError, is_on, settings, value};
 use bytes::{Bytes, BytesMut};
 use evenkeel_host::objects::NAMES_MAX;
 use evenkeel_host::{ObjectInfo, ObjectListing};
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{Error, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{
+    Error, GetOptions, GetResult, ObjectMeta, ObjectStore, PutOptions, PutResult, RetryConfig,
+};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -25,9 +29,39 @@ const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 32 * 1024;
 /// Most memory reserved for a download before its body has arrived.
 const RESERVED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-trait Client: ObjectStore + PaginatedListStore {}
+/// The requests that we send. A `dyn ObjectStore` would link all others too, for each of the three clouds.
+trait Client: Send + Sync {
+    fn put<'a>(&'a self, path: &'a Path, content: Bytes) -> BoxFuture<'a, Result<PutResult, Error>>;
+    fn get<'a>(&'a self, path: &'a Path, options: GetOptions) -> BoxFuture<'a, Result<GetResult, Error>>;
+    fn list<'a>(
+        &'a self,
+        folder: Option<&'a str>,
+        options: PaginatedListOptions,
+    ) -> BoxFuture<'a, Result<PaginatedListResult, Error>>;
+    fn delete(&self, paths: Vec<Path>) -> BoxStream<'static, Result<Path, Error>>;
+}
 
-impl<T: ObjectStore + PaginatedListStore> Client for T {}
+impl<T: ObjectStore + PaginatedListStore> Client for T {
+    fn put<'a>(&'a self, path: &'a Path, content: Bytes) -> BoxFuture<'a, Result<PutResult, Error>> {
+        self.put_opts(path, content.into(), PutOptions::default())
+    }
+
+    fn get<'a>(&'a self, path: &'a Path, options: GetOptions) -> BoxFuture<'a, Result<GetResult, Error>> {
+        self.get_opts(path, options)
+    }
+
+    fn list<'a>(
+        &'a self,
+        folder: Option<&'a str>,
+        options: PaginatedListOptions,
+    ) -> BoxFuture<'a, Result<PaginatedListResult, Error>> {
+        self.list_paginated(folder, options)
+    }
+
+    fn delete(&self, paths: Vec<Path>) -> BoxStream<'static, Result<Path, Error>> {
+        self.delete_stream(Box::pin(stream::iter(paths).map(Ok)))
+    }
+}
 
 /// A bucket.
 pub struct Remote {
@@ -51,7 +85,7 @@ fn invalid(error: Error) -> SettingsError {
     SettingsError::Option(Failure::from(error).text)
 }
 
-fn boxed(built: Result<impl Client, Error>) -> Result<Box<dyn Client>, SettingsError> {
+fn boxed(built: Result<impl Client + 'static, Error>) -> Result<Box<dyn Client>, SettingsError> {
     Ok(Box::new(built.map_err(invalid)?))
 }
 
@@ -64,7 +98,7 @@ impl Remote {
     pub fn open(
         (scheme, bucket): (&str, &str),
         section: &StoreSection,
-        environment: impl Fn(&str) -> Option<String>,
+        environment: &dyn Fn(&str) -> Option<String>,
         retry: RetryConfig,
         protection: &Protection,
     ) -> Result<Remote, SettingsError> {
@@ -124,12 +158,12 @@ impl Remote {
 
     pub async fn put(&self, path: &Path, content: Bytes) -> Result<(), Failure> {
         let transfer = Duration::from_secs(content.len() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
-        within(self.timeout.saturating_add(transfer), self.client.put(path, content.into())).await.map(drop)
+        within(self.timeout.saturating_add(transfer), self.client.put(path, content)).await.map(drop)
     }
 
     /// A download may take any time while it makes progress.
     pub async fn get(&self, path: &Path, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
-        let request = self.client.get_opts(path, GetOptions::new().with_range(range));
+        let request = self.client.get(path, GetOptions::new().with_range(range));
         let response = within(self.timeout, request).await?;
         let bytes = response.range.end - response.range.start;
         let mut content = BytesMut::with_capacity(bytes.min(RESERVED_BYTES_MAX) as usize);
@@ -155,7 +189,7 @@ impl Remote {
         };
         loop {
             let folder = Some(folder.as_str()).filter(|folder| !folder.is_empty());
-            let page = within(self.timeout, self.client.list_paginated(folder, options.clone())).await?;
+            let page = within(self.timeout, self.client.list(folder, options.clone())).await?;
             let mut objects: Vec<ObjectInfo> = page.result.objects.into_iter().filter_map(stored).collect();
             objects.sort_unstable_by(|one, other| one.name.cmp(&other.name));
             // Some stores include the offset itself, and some ignore it.
@@ -170,7 +204,7 @@ impl Remote {
         let Some(bulk) = self.bulk.as_ref().filter(|_| paths.len() > 1) else {
             return self.delete_each(paths).await;
         };
-        let results = bulk.delete_stream(Box::pin(stream::iter(paths.clone()).map(Ok)));
+        let results = bulk.delete(paths.clone());
         match within(self.timeout, results.try_for_each(|_| async { Ok(()) })).await {
             // An overloaded store must not get a thousand requests instead of one.
             Err(failure) if !matches!(failure.status, Some(429 | 500 | 502..)) => {
@@ -182,7 +216,7 @@ impl Remote {
 
     /// Sends concurrent single requests; Azure's client sends batches.
     async fn delete_each(&self, paths: Vec<Path>) -> Result<(), Failure> {
-        let mut results = self.client.delete_stream(Box::pin(stream::iter(paths).map(Ok)));
+        let mut results = self.client.delete(paths);
         while let Some(result) = within(self.timeout, async { Ok(results.next().await) }).await? {
             result.map(drop).or_else(|error| Failure::from(error).deleting())?;
         }

@@ -3,10 +3,8 @@
 use evenkeel_host::Runtime;
 use rustix::time::{ClockId, clock_gettime};
 use std::io;
-use std::pin::Pin;
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
-use tokio::task::LocalSet;
 
 /// The thread's nice increment.
 const NICENESS: i32 = 10;
@@ -47,15 +45,13 @@ where
         // Best effort: on failure the thread only competes more with the cores.
         let _ = rustix::process::nice(NICENESS);
         let runtime = TokioRuntime { origin_ns: boot_ns() };
-        LocalSet::new().block_on(&reactor, async move { work(runtime).await })
+        evenkeel_tasks::block_on_local(&reactor, async move { work(runtime).await })
     })
 }
 
 impl Runtime for TokioRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        // Erased, so that tokio's task code is compiled once.
-        let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
-        drop(tokio::task::spawn_local(task));
+        drop(evenkeel_tasks::spawn_local(task));
     }
 
     fn now_ns(&self) -> u64 {

@@ -42,7 +42,7 @@ pub enum StoreError {
     Unprotected,
 }
 
-/// Boxed, to keep the futures of callers small.
+/// Boxed, so that it is compiled only in this crate, and the futures of callers stay small.
 pub(crate) type Request<'a, T> = Pin<Box<dyn Future<Output = Result<T, ObjectError>> + 'a>>;
 
 #[derive(Clone)]
@@ -76,7 +76,7 @@ impl Store {
     ) -> Result<Store, StoreError> {
         Store::open_with(
             section,
-            environment,
+            &environment,
             RetryConfig { max_retries: 0, ..RETRY },
             &Protection::default(),
         )
@@ -96,12 +96,12 @@ impl Store {
         environment: impl Fn(&str) -> Option<String>,
         protection: &Protection,
     ) -> Result<Store, StoreError> {
-        Store::open_with(section, environment, RETRY, protection)
+        Store::open_with(section, &environment, RETRY, protection)
     }
 
     fn open_with(
         section: &StoreSection,
-        environment: impl Fn(&str) -> Option<String>,
+        environment: &dyn Fn(&str) -> Option<String>,
         retry: RetryConfig,
         protection: &Protection,
     ) -> Result<Store, StoreError> {
@@ -146,7 +146,7 @@ impl Store {
     /// # Errors
     /// Those of [`Objects::get`].
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.checked(Box::pin(self.read(name, Some(range)))).await
+        self.checked(self.read(name, Some(range))).await
     }
 
     pub(crate) fn path(&self, name: &str) -> Result<StorePath, ObjectError> {
@@ -154,20 +154,53 @@ impl Store {
         path.map_err(|error| ObjectError::Refused(error.to_string()))
     }
 
-    async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, ObjectError> {
-        let path = self.path(name)?;
-        match &self.client {
-            Client::Remote(remote) => remote.get(&path, range).await.map_err(|failure| failure.reading(name)),
-            Client::Directory(directory) => directory.get(&path, range).await,
-        }
+    fn read<'a>(&'a self, name: &'a str, range: Option<Range<u64>>) -> Request<'a, Bytes> {
+        Box::pin(async move {
+            let path = self.path(name)?;
+            match &self.client {
+                Client::Remote(remote) => {
+                    remote.get(&path, range).await.map_err(|failure| failure.reading(name))
+                }
+                Client::Directory(directory) => directory.get(&path, range).await,
+            }
+        })
+    }
+
+    fn write(&self, path: StorePath, content: Bytes) -> Request<'_, ()> {
+        Box::pin(async move {
+            match &self.client {
+                Client::Remote(remote) => Ok(remote.put(&path, content).await?),
+                Client::Directory(directory) => directory.put(&path, content).await,
+            }
+        })
+    }
+
+    fn listing<'a>(&'a self, folder: &'a str, after: &'a str) -> Request<'a, ObjectListing> {
+        Box::pin(async move {
+            match &self.client {
+                Client::Remote(remote) => Ok(remote.list(&self.prefix, folder, after).await?),
+                Client::Directory(directory) => directory.list(&self.path(folder)?, after).await,
+            }
+        })
+    }
+
+    fn remove(&self, paths: Vec<StorePath>) -> Request<'_, ()> {
+        Box::pin(async move {
+            match &self.client {
+                Client::Remote(remote) => Ok(remote.delete(paths).await?),
+                Client::Directory(directory) => directory.delete(paths).await,
+            }
+        })
+    }
+
+    fn check_marker<'a>(&'a self, marker: &'a Marker, valid_for: Duration) -> Request<'a, ()> {
+        Box::pin(marker.check(valid_for, self.read(&marker.name, None)))
     }
 
     /// Runs a request if the store has its marker.
     pub(crate) async fn checked<T>(&self, request: Request<'_, T>) -> Result<T, ObjectError> {
         let Some(marker) = &self.marker else { return request.await };
-        let check = |valid_for| -> Request<'_, ()> {
-            Box::pin(marker.check(valid_for, self.read(&marker.name, None)))
-        };
+        let check = |valid_for| self.check_marker(marker, valid_for);
         if let Client::Remote(_) = self.client {
             check(BUCKET_CHECK_INTERVAL).await?;
             return request.await;
@@ -181,28 +214,15 @@ impl Store {
 
 impl Objects for Store {
     async fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {
-        let path = self.path(name)?;
-        self.checked(Box::pin(async {
-            match &self.client {
-                Client::Remote(remote) => Ok(remote.put(&path, content).await?),
-                Client::Directory(directory) => directory.put(&path, content).await,
-            }
-        }))
-        .await
+        self.checked(self.write(self.path(name)?, content)).await
     }
 
     async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
-        self.checked(Box::pin(self.read(name, None))).await
+        self.checked(self.read(name, None)).await
     }
 
     async fn list(&self, folder: &str, after: &str) -> Result<ObjectListing, ObjectError> {
-        self.checked(Box::pin(async {
-            match &self.client {
-                Client::Remote(remote) => Ok(remote.list(&self.prefix, folder, after).await?),
-                Client::Directory(directory) => directory.list(&self.path(folder)?, after).await,
-            }
-        }))
-        .await
+        self.checked(self.listing(folder, after)).await
     }
 
     async fn delete(&self, name: &str) -> Result<(), ObjectError> {
@@ -211,13 +231,7 @@ impl Objects for Store {
 
     async fn delete_batch(&self, names: &[&str]) -> Result<(), ObjectError> {
         let paths = names.iter().map(|name| self.path(name)).collect::<Result<_, _>>()?;
-        self.checked(Box::pin(async {
-            match &self.client {
-                Client::Remote(remote) => Ok(remote.delete(paths).await?),
-                Client::Directory(directory) => directory.delete(paths).await,
-            }
-        }))
-        .await
+        self.checked(self.remove(paths)).await
     }
 }
 

@@ -7,6 +7,7 @@
 use crate::allocation::per_second;
 use evenkeel_host::random::Random;
 use evenkeel_model::Units;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_wire::message::{HotKey, Remedy};
 
 const SAMPLES_MAX: usize = 512;
@@ -158,7 +159,7 @@ fn steps<'a>(samples: impl IntoIterator<Item = &'a Sample>) -> u64 {
 fn by_key<'a>(samples: impl IntoIterator<Item = &'a Sample>) -> Vec<(&'a Sample, u64)> {
     let mut all: Vec<(&Sample, u64)> =
         samples.into_iter().map(|sample| (sample, u64::from(sample.steps))).collect();
-    all.sort_by(|(one, _), (other, _)| one.key().cmp(other.key()));
+    all.sort_indirect_by(|(one, _), (other, _)| one.key().cmp(other.key()));
     all.dedup_by(|(later, more), (first, steps)| {
         let is_same = later.key() == first.key();
         *steps += if is_same { *more } else { 0 };
@@ -207,7 +208,7 @@ fn is_sequential(samples: &[Sample]) -> bool {
 fn hottest(samples: &[Sample]) -> Vec<HotKey> {
     let (mut all, total) = (by_key(samples), steps(samples));
     all.retain(|(_, steps)| *steps >= HOT_STEPS_MIN && steps * 1000 >= total * HOT_PERMILLE_MIN);
-    all.sort_by_key(|(_, steps)| std::cmp::Reverse(*steps));
+    all.sort_indirect_by_key(|(_, steps)| std::cmp::Reverse(*steps));
     let hot = |(sample, steps): &(&Sample, u64)| HotKey {
         key: sample.key().to_vec(),
         is_whole: sample.is_whole,

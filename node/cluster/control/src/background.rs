@@ -10,10 +10,13 @@ use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX, RETRY_PAUSE_PER_GROUP};
 use crate::state::background_task::BackgroundTask;
 use evenkeel_host::Runtime;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+
+type Attempt<'a> = Pin<Box<dyn Future<Output = Result<(), StepError>> + 'a>>;
 
 /// Resolves when a background task completes, or with an error if another leader must finish it.
 pub(crate) type Completion = oneshot::Receiver<()>;
@@ -86,6 +89,15 @@ impl Control {
         Work: Fn(Rc<Control>) -> Run,
         Run: Future<Output = Result<(), StepError>>,
     {
+        self.until_erased_done(tenure, what, &|control| Box::pin(work(control))).await
+    }
+
+    async fn until_erased_done<'a>(
+        self: &Rc<Self>,
+        tenure: Tenure,
+        what: &str,
+        work: &dyn Fn(Rc<Control>) -> Attempt<'a>,
+    ) -> bool {
         let _end = self.begin_work();
         let (retry, mut is_logged) = (self.retry(), false);
         while let Err(error) = work(Rc::clone(self)).await {

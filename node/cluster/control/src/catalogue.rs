@@ -40,6 +40,9 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 
+/// Takes the key and the stored bytes of a row.
+type VisitStored<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), ControlError> + 'a;
+
 /// Partition 0, as rows.
 pub struct Catalogue {
     partition: Rc<dyn CatalogueReplica>,
@@ -456,6 +459,10 @@ impl Catalogue {
         parse: impl Fn(&Attributes) -> Result<T, RowError>,
         mut visit: impl FnMut(T),
     ) -> Result<(), ControlError> {
+        self.scan_stored(prefix, &mut |key, stored| self.decode(key, stored, &parse).map(&mut visit)).await
+    }
+
+    async fn scan_stored(&self, prefix: Vec<u8>, visit: &mut VisitStored<'_>) -> Result<(), ControlError> {
         let (upper, mut lower) = (prefix_end(&prefix), prefix);
         loop {
             let request = RangeRequest {
@@ -467,7 +474,7 @@ impl Catalogue {
             let page = self.partition.range(request).await?;
             for (key, stored) in &page.items {
                 self.runtime.yield_if_due().await;
-                visit(self.decode(key, stored, &parse)?);
+                visit(key, stored)?;
             }
             match page.items.last() {
                 Some((last, _)) if page.more => {

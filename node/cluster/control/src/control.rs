@@ -20,10 +20,11 @@ use crate::state::row_updates::RowUpdates;
 use crate::state::splits::Splits;
 use crate::state::survey::Survey;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardAddr, TableId};
 use evenkeel_partition::{Job, Partition, Retry, Shard};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -73,11 +74,11 @@ pub struct Control {
     pub(crate) row_updates: RowUpdates,
     pub(crate) splits: Splits,
     /// Tables whose indexes are being created, backfilled or deleted, each with the tenure of its task.
-    pub(crate) indexing: RefCell<BTreeSet<(Tenure, TableId)>>,
+    pub(crate) indexing: RefCell<SortedSet<(Tenure, TableId)>>,
     pub(crate) recoveries: Recoveries,
     pub(crate) restores: Restores,
     /// Shards that have lost records.
-    pub(crate) rejoining: RefCell<HashMap<ShardAddr, RejoinProgress>>,
+    pub(crate) rejoining: RefCell<SortedMap<ShardAddr, RejoinProgress>>,
     pub(crate) reports: Reports,
     pub(crate) health: HealthReports,
     pub(crate) counted: CachedCensus,

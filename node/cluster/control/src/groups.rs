@@ -15,9 +15,9 @@ use crate::state::row_updates::RowUpdates;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Generation, MemberId, PartitionId, ReplicaDescriptor, ShardAddr, encode_item};
 use evenkeel_wire::message::{CreatePartition, DropPartition, PartitionState};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 const ANY_GENERATION: Generation = Generation(0);
 
 /// The members for which an operation failed, with the errors.
-pub(super) type FailedMembers = BTreeMap<PartitionId, Vec<(MemberId, StepError)>>;
+pub(super) type FailedMembers = SortedMap<PartitionId, Vec<(MemberId, StepError)>>;
 
 controller! {
     /// Creates, drops and replaces the replicas of partitions.
@@ -77,7 +77,7 @@ impl<'a> GroupController<'a> {
         Run: Future<Output = Result<(), StepError>> + 'static,
     {
         let (sender, mut receiver) = mpsc::unbounded_channel();
-        let (mut left, mut waiting) = (FailedMembers::new(), BTreeMap::new());
+        let (mut left, mut waiting) = (FailedMembers::new(), SortedMap::new());
         let mut leave = |(id, member), error| left.entry(id).or_default().push((member, error));
         for (row, descriptor) in members {
             let member = (row.id, descriptor.member);

@@ -18,6 +18,7 @@ use crate::limits::{HEARTBEAT_RETRY, NODE_SUSPECT_AFTER};
 use crate::state::census::CachedCensus;
 use crate::state::health_reports::HealthReports;
 use evenkeel_host::Runtime;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{NodeStatus, PartitionId};
 use evenkeel_wire::message::{ClusterHealth, HealthReport, HealthReportAck};
 use std::collections::BTreeSet;
@@ -46,7 +47,7 @@ impl HealthController<'_> {
         let (state, mut problems) = (self.state_of(&census), census.problems.clone());
         self.health.add_jobs(&mut problems);
         let mut named: BTreeSet<PartitionId> =
-            problems.replicas.iter().map(|replica| replica.partition).collect();
+            problems.replicas.iter().map(|replica| replica.partition).collect_by_insert();
         named.extend(problems.jobs.iter().filter_map(|job| job.partition));
         named.extend(problems.oldest_prepared.map(|oldest| oldest.partition));
         let view = self.catalogue.view().await?;

@@ -14,6 +14,7 @@ use crate::limits::{
 use crate::nodes::Nodes;
 use crate::registration::RegistrationError;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{Generation, PartitionId, ShardAddr, ShardId};
 use evenkeel_partition::{LeadershipWatch, Partition, Shard};
 use evenkeel_wire::message::{GroupReport, NodeAddress, ShardLoad, ShardReport, ShardReportAck};
@@ -253,7 +254,7 @@ pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>
         let report = Rc::new(report);
         let mut holders = nodes.holders();
         // Try unreachable hosts last.
-        holders.sort_by_key(|holder| shard.is_silent(holder.node));
+        holders.sort_indirect_by_key(|holder| shard.is_silent(holder.node));
         let targets: VecDeque<ShardAddr> = leader.take().into_iter().chain(holders).chain(seed).collect();
         let call = |place| runtime.within(REPORT_TIMEOUT, call(place, report.clone()));
         let mut unreachable = Vec::new();
@@ -325,7 +326,7 @@ fn next_seed(nodes: &Nodes, own: ShardAddr, after: Option<ShardAddr>) -> Option<
         |place: &ShardAddr| (place.node == own.node, own.node.0.wrapping_sub(place.node.0), place.shard);
     let mut seeds: Vec<ShardAddr> =
         nodes.all().into_iter().flat_map(shards).filter(|place| *place != own).collect();
-    seeds.sort_unstable_by_key(turn);
+    seeds.sort_indirect_by_key(turn);
     seeds.iter().find(|seed| after.is_some_and(|after| turn(seed) > turn(&after))).or(seeds.first()).copied()
 }
 

@@ -20,13 +20,13 @@ use crate::nodes::Nodes;
 use evenkeel_host::join::{all, unless};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::Map;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{NodeId, ShardAddr, Slot};
 use evenkeel_partition::Partition;
 use evenkeel_wire::message::{
     AskLed, CompareMaps, LedResponse, MapPart, MapsCompared, NodeAddress, PartitionLocation,
 };
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -94,7 +94,7 @@ pub struct MapUpdater<R: Runtime> {
     catalogue: RefCell<Option<PartitionLocation>>,
     /// Node addresses from the map's rows.
     addresses: RefCell<Vec<NodeAddress>>,
-    cursors: RefCell<HashMap<NodeId, NodeCursor>>,
+    cursors: RefCell<SortedMap<NodeId, NodeCursor>>,
     counts: Cell<MapUpdateCounts>,
 }
 

@@ -5,10 +5,11 @@
 //! back.
 
 use evenkeel_model::catalogue::NodeRow;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
 use evenkeel_wire::message::{ClusterMap, NodeAddress};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 pub struct Nodes {
@@ -16,7 +17,7 @@ pub struct Nodes {
     /// The nodes whose addresses are only second-hand.
     unconfirmed: RefCell<BTreeSet<NodeId>>,
     /// The removed nodes, with their zones if those were known.
-    removed: RefCell<BTreeMap<NodeId, Option<String>>>,
+    removed: RefCell<SortedMap<NodeId, Option<String>>>,
     holders: RefCell<Vec<ShardAddr>>,
     map: RefCell<Rc<ClusterMap>>,
 }

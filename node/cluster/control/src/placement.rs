@@ -47,8 +47,8 @@ pub use view::{
 use crate::slices::Slices;
 use accounting::Accounting;
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::SortedMap;
 use needs::Reason;
-use std::collections::BTreeMap;
 use view::ActiveSteps;
 
 /// A plan under construction.
@@ -63,7 +63,7 @@ struct Planner<'a> {
     is_stuck: Vec<bool>,
     steps: Vec<Step>,
     /// The number of blocked partitions per reason, with an example.
-    waiting: BTreeMap<Reason, (u64, PartitionId)>,
+    waiting: SortedMap<Reason, (u64, PartitionId)>,
 }
 
 pub fn plan(view: &View, limits: &PlacementLimits) -> Plan {
@@ -85,7 +85,7 @@ pub(crate) async fn plan_in_slices(view: &View, limits: &PlacementLimits, slices
         is_taken,
         is_stuck: vec![false; view.groups.len()],
         steps: Vec::new(),
-        waiting: BTreeMap::new(),
+        waiting: SortedMap::new(),
     };
     planner.repair().await;
     planner.shed_leaders().await;

@@ -7,6 +7,7 @@ use crate::error::ControlError;
 use crate::limits::{DROP_RETRY_PAUSE, REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT, REJOIN_PAUSE};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ShardAddr;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_partition::{BrokenReplica, Job, Shard};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +63,7 @@ pub async fn register<R: Runtime, Fut: Future<Output = Registration>>(
     loop {
         let mut silent = Vec::new();
         let mut known = holders();
-        known.sort_by_key(|holder| holder.node != own.node);
+        known.sort_indirect_by_key(|holder| holder.node != own.node);
         let targets: Vec<ShardAddr> = next.take().into_iter().chain(known).collect();
         for place in targets {
             match call(place).await {

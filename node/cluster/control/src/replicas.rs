@@ -40,6 +40,9 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::global::GlobalTableRow;
 use evenkeel_wire::message::{AskCatchUp, CatchUp};
 
+/// A change to a row, erased so that the code around it is compiled once.
+type Edit<'a> = Box<dyn FnOnce(&mut GlobalTableRow) + 'a>;
+
 controller! {
     /// Manages the local replicas of global tables.
     fn replicas() -> ReplicaController { replicas: Replicas }
@@ -96,6 +99,14 @@ impl<'a> ReplicaController<'a> {
         self,
         known: &GlobalTableRow,
         edit: impl FnOnce(&mut GlobalTableRow),
+    ) -> Result<GlobalTableRow, ControlError> {
+        self.update_erased(known, Box::new(edit)).await
+    }
+
+    async fn update_erased(
+        self,
+        known: &GlobalTableRow,
+        edit: Edit<'_>,
     ) -> Result<GlobalTableRow, ControlError> {
         let lock = self.catalogue.lock_table(known.name()).await?;
         let old = self.row(known.name()).await?;

@@ -34,6 +34,7 @@ use evenkeel_host::join::{all, at_most};
 use evenkeel_model::catalogue::{
     OriginRow, PartitionRow, TableFeatures, TableRow, TableStatus, loaders, origin_key,
 };
+use evenkeel_model::cold::{CollectByInsert, SortedMap};
 use evenkeel_model::{
     Attribute, AttributeValue, Attributes, NodeId, NodeStatus, Part, PartitionId, ReplicaDescriptor,
     ShardAddr, Source, TableId, encode_item,
@@ -42,7 +43,7 @@ use evenkeel_wire::message::{ArchivedRestoreTable, BeginWithContent, Restoring};
 use evenkeel_wire::refusal::RestoreProgress;
 use evenkeel_wire::table_command::TableCommand;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 /// The initial data of a restored table.
@@ -103,7 +104,7 @@ fn has_grown(row: &PartitionRow) -> bool {
 /// How many zones have a node that is up.
 fn zones_up(nodes: &[KnownNode]) -> usize {
     let up = nodes.iter().filter(|node| node.status == NodeStatus::Up);
-    up.map(|node| node.row.zone.as_str()).collect::<BTreeSet<_>>().len()
+    up.map(|node| node.row.zone.as_str()).collect_by_insert::<BTreeSet<_>>().len()
 }
 
 controller! {
@@ -251,7 +252,7 @@ impl RestoreController<'_> {
     async fn load_groups(self, tenure: Tenure, poll: &RestorePoll<'_>) -> Result<Restoring, StepError> {
         let rows = self.catalogue.partitions_of(&poll.table).await?;
         let origins = self.catalogue.origins().await?;
-        let origins: BTreeMap<_, _> = origins.iter().map(|row| (row.partition, row.source)).collect();
+        let origins: SortedMap<_, _> = origins.iter().map(|row| (row.partition, row.source)).collect();
         let left = rows.iter().filter_map(|row| Some((row, *origins.get(&row.id)?)));
         let steps = left.clone().map(|(row, source)| self.load_group(tenure, poll, row, source));
         let stages = at_most(GROUPS_AT_ONCE, steps).await;
@@ -375,7 +376,8 @@ impl RestoreController<'_> {
             return Ok(());
         }
         let origins = self.catalogue.origins().await?;
-        let loading: BTreeSet<PartitionId> = origins.iter().map(|origin| origin.partition).collect();
+        let loading: BTreeSet<PartitionId> =
+            origins.iter().map(|origin| origin.partition).collect_by_insert();
         self.restores.forgotten.borrow_mut().extend(gone.iter().filter(|&id| loading.contains(id)));
         gone.retain(|id| !loading.contains(id));
         Ok(())

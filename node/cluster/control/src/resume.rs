@@ -10,7 +10,8 @@ use evenkeel_host::Runtime;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::catalogue::{TableStatus, removed_nodes};
-use std::collections::{HashMap, HashSet};
+use evenkeel_model::cold::SortedMap;
+use std::collections::HashSet;
 use std::rc::Rc;
 
 impl Control {
@@ -28,7 +29,7 @@ impl Control {
         let has_origins = !self.catalogue.origins().await?.is_empty();
         let has_tokens = !self.catalogue.token_keys().await?.is_empty();
         // Read before any task starts: a failure repeats this function.
-        let mut unfinished = HashMap::new();
+        let mut unfinished = SortedMap::new();
         for table in tables.iter().filter(|table| table.status == TableStatus::Creating) {
             unfinished.insert(table.id, self.catalogue.partitions_of(table).await?);
         }

@@ -32,6 +32,7 @@ use evenkeel_model::catalogue::{
     ImportStage, PartitionRow, SecurityRow, SettingsAckRow, SettingsChange, TableRow, TableSettings,
     TableStatus, table_security_name,
 };
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{Generation, NodeStatus, TableId, encode_item};
 use evenkeel_policy::StoredPolicy;
 use evenkeel_wire::message::{ArchivedCreateTable, ArchivedUpdateFullTable, ArchivedUpdateTable, SSE_ROW};
@@ -93,7 +94,7 @@ impl TableController<'_> {
     ) -> Result<TableRow, ControlError> {
         let schema = read_schema(request)?;
         let name = table_name(&request.name)?;
-        let tags: BTreeMap<String, String> = request.tags().collect();
+        let tags: BTreeMap<String, String> = request.tags().collect_by_insert();
         check_tags(&tags)?;
         let mut row = new_table(name, schema, throughput(&request.billing), self.control.now_ms());
         row.set_stored_tags(tags);
@@ -239,7 +240,7 @@ impl TableController<'_> {
         }
         let nodes = self.control.registry().nodes_to_place_on().await?;
         let present = nodes.iter().filter(|node| node.status != NodeStatus::Gone);
-        let zones: BTreeSet<&str> = present.map(|node| node.zone.as_str()).collect();
+        let zones: BTreeSet<&str> = present.map(|node| node.zone.as_str()).collect_by_insert();
         if zones.contains(zone) {
             return Ok(());
         }

@@ -12,6 +12,7 @@ use evenkeel_model::catalogue::{
     NodeRow, PartitionRow, RowError, TableRow, TableStatus, nodes_prefix, partitions_prefix, security_prefix,
     tables_prefix, users_prefix,
 };
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::compact::Item;
 use evenkeel_model::key::{collection_prefix, decode_key, encode_item_key};
 use evenkeel_model::{
@@ -46,7 +47,7 @@ pub struct Map {
     addresses: FxHashMap<NodeId, NodeAddress>,
     /// Partitions without a table, by their keys in the catalogue. A table's row is written after those of its
     /// partitions.
-    waiting: BTreeMap<Vec<u8>, PartitionRow>,
+    waiting: SortedMap<Vec<u8>, PartitionRow>,
     /// The tables that are the remnants of deleted ones.
     remnants: BTreeSet<TableId>,
     /// Those added since [`Map::take_missing_routes`].
@@ -114,7 +115,7 @@ impl Map {
             made_ms: HashMap::new(),
             nodes: BTreeMap::new(),
             addresses: FxHashMap::default(),
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
             remnants: BTreeSet::new(),
             new_remnants: Vec::new(),
             kinds,
@@ -180,7 +181,7 @@ impl Map {
         if self.made_ms.insert(id, created_ms).is_some() {
             return;
         }
-        type Rows = BTreeMap<Vec<u8>, PartitionRow>;
+        type Rows = SortedMap<Vec<u8>, PartitionRow>;
         let waiting = std::mem::take(&mut self.waiting).into_iter();
         let (own, others): (Rows, Rows) = waiting.partition(|(_, partition)| partition.table == id);
         self.waiting = others;

@@ -4,8 +4,8 @@
 
 use super::reader::RowError;
 use super::{Reader, SecurityRow, SecurityRows, integer, is_hidden, map, text};
+use crate::cold::SortedMap;
 use crate::{AttributeValue, Attributes, ClusterId, ItemView, NodeId, ShardAddr, ShardId, encode_item};
-use std::collections::BTreeMap;
 
 /// The setting that holds the [`LocalRegion`].
 pub const LOCAL_REGION_SETTING: &str = "region/own";
@@ -116,7 +116,7 @@ pub struct Pairings {
     /// This region, once it has a name.
     pub own: Option<LocalRegion>,
     /// The paired regions, by name.
-    pub peers: BTreeMap<String, PeerRegion>,
+    pub peers: SortedMap<String, PeerRegion>,
     /// Removed regions that are not paired again. Gateways tell them of their removal, and nothing else.
     #[doc(hidden)]
     pub removed: Vec<PeerRegion>,

@@ -11,6 +11,7 @@
 use super::pairing::{Pairings, STRETCHED_SETTING, declared_regions};
 use super::reader::RowError;
 use super::{Reader, integer, row_key, text};
+use crate::cold::CollectByInsert;
 use crate::ids::TableId;
 use crate::item::ItemView;
 use crate::key::{KeyValue, collection_prefix, sort_prefix};
@@ -140,7 +141,7 @@ impl SecurityRows {
 
 impl FromIterator<SecurityRow> for SecurityRows {
     fn from_iter<I: IntoIterator<Item = SecurityRow>>(rows: I) -> SecurityRows {
-        let rows = rows.into_iter().map(|row| (row.name.clone(), row)).collect();
+        let rows = rows.into_iter().map(|row| (row.name.clone(), row)).collect_by_insert();
         let mut all = SecurityRows { rows, ..SecurityRows::default() };
         all.pairings = Arc::new(Pairings::from_rows(&all));
         all.stretched_regions = all.get(STRETCHED_SETTING).map(declared_regions).unwrap_or_default();

@@ -1,5 +1,6 @@
 //! How many zones replication needs.
 
+use crate::cold::CollectByInsert;
 use std::collections::BTreeSet;
 
 /// The replicas of the catalogue, each in its own zone.
@@ -13,7 +14,7 @@ pub const CATALOGUE_REPLICAS: usize = 3;
 /// What would happen to the data, for a message that goes on to say how to consent.
 pub fn check_zones<'a>(zones: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
     let zones = Vec::from_iter(zones);
-    let distinct = Vec::from_iter(BTreeSet::from_iter(zones.iter().copied()));
+    let distinct = Vec::from_iter(zones.iter().copied().collect_by_insert::<BTreeSet<_>>());
     if zones.len() <= 1 || distinct.len() >= CATALOGUE_REPLICAS {
         return Ok(());
     }

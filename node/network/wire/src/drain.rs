@@ -1,6 +1,7 @@
 //! Whether a node's replicas have a destination. The control plane enforces this, and tools explain it.
 
 use crate::message::{ClusterState, NodeState};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{NodeId, NodeStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ pub fn is_unreplicated(state: &ClusterState) -> bool {
 pub fn awaited(state: &ClusterState, node: &NodeState) -> Option<String> {
     let zone = node.address.zone.as_str();
     let up = state.nodes.iter().filter(|other| other.life == NodeStatus::Up);
-    let zones: BTreeSet<&str> = up.map(|other| other.address.zone.as_str()).collect();
+    let zones: BTreeSet<&str> = up.map(|other| other.address.zone.as_str()).collect_by_insert();
     if is_unreplicated(state) {
         Some("there are nodes in three zones".to_owned())
     } else if zones.contains(zone) || zones.len() > 2 {
@@ -71,7 +72,7 @@ fn blocked_drains(state: &ClusterState, full: &[NodeId], added: &[NodeId]) -> BT
     }
     planned.nodes.retain(|node| node.life != NodeStatus::Up || !full.contains(&node.address.id));
     let leaving = planned.nodes.iter().filter(|node| node.life == NodeStatus::Draining && node.copies > 0);
-    leaving.filter_map(|node| Some((node.address.id, awaited(&planned, node)?))).collect()
+    leaving.filter_map(|node| Some((node.address.id, awaited(&planned, node)?))).collect_by_insert()
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@ use crate::frame::{self, HEADER_BYTES};
 use crate::message::Message;
 use bytes::{Bytes, BytesMut};
 use rkyv::rancor;
-use rkyv::ser::{Positional, Writer};
+use rkyv::ser::allocator::ArenaHandle;
+use rkyv::ser::sharing::Share;
+use rkyv::ser::{Positional, Serializer, Writer};
 use std::cell::Cell;
 
 /// Frames up to this size are built in a reusable buffer and copied to an exact-size one. A larger frame takes the
@@ -56,13 +58,35 @@ pub fn encode_with_hint<M: Message>(
     request_id: u64,
     timeout_us: u64,
 ) {
+    let start = append_unsealed(buffer, hint, message);
+    frame::seal(&mut buffer[start..], M::NUMBER, request_id, timeout_us);
+}
+
+type FrameSerializer<'a> = Serializer<FrameWriter, ArenaHandle<'a>, Share>;
+
+/// A message of any kind, so that the serializer's setup is compiled once instead of for each of 200 kinds.
+trait AnyMessage {
+    fn serialize(&self, serializer: &mut FrameSerializer<'_>);
+}
+
+impl<M: Message> AnyMessage for M {
+    fn serialize(&self, serializer: &mut FrameSerializer<'_>) {
+        let Ok(_) = rkyv::api::serialize_using::<_, rancor::Panic>(self, serializer);
+    }
+}
+
+/// Appends a frame with an empty header, and returns its position.
+fn append_unsealed(buffer: &mut BytesMut, hint: &[u8], message: &dyn AnyMessage) -> usize {
     let start = buffer.len();
     buffer.extend_from_slice(&[0; HEADER_BYTES]);
     buffer.extend_from_slice(hint);
-    let Ok(writer) =
-        rkyv::api::high::to_bytes_in::<_, rancor::Panic>(message, FrameWriter(std::mem::take(buffer)));
-    *buffer = writer.0;
-    frame::seal(&mut buffer[start..], M::NUMBER, request_id, timeout_us);
+    rkyv::util::with_arena(|arena| {
+        let writer = FrameWriter(std::mem::take(buffer));
+        let mut serializer = Serializer::new(writer, arena.acquire(), Share::new());
+        message.serialize(&mut serializer);
+        *buffer = serializer.into_writer().0;
+    });
+    start
 }
 
 /// Encodes a message as a frame. A small one takes one exact-size allocation, because thousands may be queued and

@@ -118,8 +118,15 @@ where
     if frame.header.kind != M::NUMBER {
         return Err(DecodeError::Kind { found: frame.header.kind, expected: M::KIND });
     }
-    rkyv::access::<M::Archived, rancor::Error>(&frame.body)
-        .map_err(|error| DecodeError::Malformed(error.to_string()))
+    match rkyv::access::<M::Archived, rancor::Error>(&frame.body) {
+        Ok(message) => Ok(message),
+        Err(error) => Err(malformed(error)),
+    }
+}
+
+#[cold]
+fn malformed(error: rancor::Error) -> DecodeError {
+    DecodeError::Malformed(error.to_string())
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@
 
 use crate::routes::owns;
 use evenkeel_model::TableId;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_wire::message::PartitionLocation;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How often a core asks a full index whether it has space.
@@ -16,7 +16,7 @@ pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const FORGOTTEN_AFTER_NS: u64 = 60_000_000_000;
 
 #[derive(Default)]
-pub(crate) struct FullIndexes(RefCell<BTreeMap<TableId, FullPartition>>);
+pub(crate) struct FullIndexes(RefCell<SortedMap<TableId, FullPartition>>);
 
 struct FullPartition {
     /// One of its keys, which finds a child after a split.

@@ -7,8 +7,8 @@ use crate::rate_limit::PagePermits;
 use crate::routes::Routes;
 use evenkeel_host::RateLimiter;
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::SortedMap;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ pub struct Counts {
     pub unsent_bytes: Cell<u64>,
     pub expired: Cell<u64>,
     /// When the next item of each partition that is swept here is due for deletion, in Unix milliseconds.
-    pub expiries_due_ms: RefCell<BTreeMap<PartitionId, u64>>,
+    pub expiries_due_ms: RefCell<SortedMap<PartitionId, u64>>,
     /// Items read by index backfills.
     pub refilled: Cell<u64>,
     /// Abandoned transactions recovered.

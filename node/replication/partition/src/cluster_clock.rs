@@ -6,6 +6,7 @@
 mod monitor;
 
 use evenkeel_host::Runtime;
+use evenkeel_model::cold::IndirectSort;
 use std::cell::{Cell, RefCell};
 use std::task::Waker;
 
@@ -109,7 +110,7 @@ impl ClusterClock {
             previous.unwrap_or(own).max(earliest).min(origin(sample.wall_ns, sample.sent_ns))
         };
         let mut origins: Vec<Origin> = samples.iter().map(nearest).chain([own]).collect();
-        origins.sort_unstable();
+        origins.sort_indirect();
         // A tie goes to the side that has not stepped, or else to the past, from which a hybrid clock recovers.
         let lower = origins[(origins.len() - 1) / 2];
         let upper = origins[origins.len() / 2];

@@ -9,8 +9,8 @@ pub use replicas::{FollowerProgress, ReplicaHealth};
 
 use evenkeel_host::Runtime;
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
@@ -189,10 +189,10 @@ pub struct JobFailure {
 /// The problems of one shard.
 pub struct Health {
     now_ns: Box<dyn Fn() -> u64>,
-    streaks: RefCell<BTreeMap<Key, Streak>>,
+    streaks: RefCell<SortedMap<Key, Streak>>,
     retry_count: Cell<u64>,
     failure_count: Cell<u64>,
-    quarantined: RefCell<BTreeMap<PartitionId, Rc<str>>>,
+    quarantined: RefCell<SortedMap<PartitionId, Rc<str>>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -269,7 +269,8 @@ impl Health {
                 error: Rc::clone(&streak.error),
             })
             .collect();
-        failing.sort_by_key(|failure| (failure.job != Job::DiskFull, std::cmp::Reverse(failure.age)));
+        failing
+            .sort_indirect_by_key(|failure| (failure.job != Job::DiskFull, std::cmp::Reverse(failure.age)));
         failing
     }
 
@@ -288,7 +289,7 @@ impl Health {
     }
 
     /// The quarantined replicas, each with its reason.
-    pub fn quarantined(&self) -> BTreeMap<PartitionId, Rc<str>> {
+    pub fn quarantined(&self) -> SortedMap<PartitionId, Rc<str>> {
         self.quarantined.borrow().clone()
     }
 

@@ -26,6 +26,7 @@ use crate::shard::recovery::parse_row;
 use crate::shard::restore::Restores;
 use crate::split::children::cut;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::{IndirectSort, SortedSet};
 use evenkeel_model::{Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_paxos::{Member, MemberId, MemberKind, Time};
 use evenkeel_storage::{
@@ -67,7 +68,7 @@ pub(crate) struct Inner<D: Disk, R: Runtime> {
     /// Partitions from this id on were created after this start, if that is known.
     pub first_new: Cell<Option<PartitionId>>,
     /// Recently dropped partitions, whose create commands may still be in flight.
-    pub dropped: RefCell<BTreeSet<(PartitionId, Generation)>>,
+    pub dropped: RefCell<SortedSet<(PartitionId, Generation)>>,
     /// Restores in progress.
     pub restores: Restores,
     /// The last frame that became durable, and when this was first noticed.
@@ -402,7 +403,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// A copy of the partition list, safe to iterate while it changes.
     pub fn all(&self) -> Vec<Rc<Partition<D, R>>> {
         let mut all: Vec<_> = self.partitions.borrow().values().cloned().collect();
-        all.sort_by_key(|partition| partition.row().id);
+        all.sort_indirect_by_key(|partition| partition.row().id);
         all
     }
 

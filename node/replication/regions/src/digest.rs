@@ -5,12 +5,12 @@
 
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::compact::Format;
 use evenkeel_model::item::HEADER_BYTES;
 use evenkeel_partition::{Partition, VersionedRow};
 use evenkeel_wire::message::{DifferingKey, DigestRange, RangeDigest, RowDigest};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 /// The result for one range.
@@ -66,7 +66,7 @@ pub(crate) fn compare(
     remote: &RangeDigest,
     horizon: Timestamp,
 ) -> Option<Comparison> {
-    let mut pairs: BTreeMap<&[u8], [Option<&RowDigest>; 2]> =
+    let mut pairs: SortedMap<&[u8], [Option<&RowDigest>; 2]> =
         remote.rows.iter().map(|row| (row.key.as_slice(), [None, Some(row)])).collect();
     let (mut result, mut sum) = (Comparison::default(), 0u128);
     for row in local.iter().take_while(|row| remote.next.as_ref().is_none_or(|next| row.key < *next)) {

@@ -12,18 +12,18 @@ use crate::{Counts, RequestError};
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_partition::{Activity, Partition, WriteError, attributed};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
 /// One core's replication to other regions. It has no task or timer without global tables.
 pub struct Replicator<D: Disk, R: Runtime> {
     core: Rc<Core<R>>,
-    leaders: RefCell<BTreeMap<PartitionId, Weak<Leader<D, R>>>>,
+    leaders: RefCell<SortedMap<PartitionId, Weak<Leader<D, R>>>>,
 }
 
 impl<D: Disk, R: Runtime> Replicator<D, R> {

@@ -2,8 +2,8 @@
 
 use crate::remote::{Environment, RegionLimits};
 use crate::{Counts, Settings};
+use evenkeel_model::cold::SortedMap;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
 /// What all partitions of a core share.
@@ -11,7 +11,7 @@ pub(crate) struct Core<R> {
     pub runtime: R,
     pub environment: Box<dyn Environment>,
     pub counts: Counts,
-    pub(crate) regions: RefCell<BTreeMap<String, Weak<RegionLimits>>>,
+    pub(crate) regions: RefCell<SortedMap<String, Weak<RegionLimits>>>,
 }
 
 impl<R> Core<R> {

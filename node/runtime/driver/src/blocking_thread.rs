@@ -1,8 +1,9 @@
 //! A thread that runs a core's blocking calls sequentially.
 
 use futures_channel::oneshot;
-use std::{io, sync::mpsc, thread};
+use std::{any::Any, io, sync::mpsc, thread};
 
+type AnyResult = Box<dyn Any + Send>;
 type Call = Box<dyn FnOnce() + Send>;
 
 /// Handle to the thread, which exits once this is dropped and its queued calls have run.
@@ -27,9 +28,15 @@ impl BlockingThread {
     /// # Panics
     /// If this or an earlier function has panicked.
     pub async fn call<R: Send + 'static>(&self, function: impl FnOnce() -> R + Send + 'static) -> R {
+        let result = self.send(Box::new(|| Box::new(function())));
+        *result.await.expect("a blocking call does not panic").downcast().expect("it returns this type")
+    }
+
+    /// Erased, so that the channel is compiled once.
+    fn send(&self, function: Box<dyn FnOnce() -> AnyResult + Send>) -> oneshot::Receiver<AnyResult> {
         let (sender, result) = oneshot::channel();
         // If either send fails, the result sender is dropped.
         drop(self.0.send(Box::new(move || drop(sender.send(function())))));
-        result.await.expect("a blocking call does not panic")
+        result
     }
 }

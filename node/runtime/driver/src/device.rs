@@ -4,6 +4,7 @@
 //! to each hardware queue, but any number of cores may share one, so it is taken as the limit of the whole device.
 
 use evenkeel_host::BLOCK_BYTES;
+use evenkeel_model::cold::IndirectSort;
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -71,7 +72,7 @@ impl DeviceQueue {
     /// All operations in flight may go to the same member.
     fn combine(mut self, other: DeviceQueue) -> DeviceQueue {
         self.names.extend(other.names);
-        self.names.sort();
+        self.names.sort_indirect();
         self.names.dedup();
         self.depth = self.depth.min(other.depth);
         self.split_bytes = self.split_bytes.min(other.split_bytes);

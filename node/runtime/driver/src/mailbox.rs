@@ -1,8 +1,8 @@
 //! Per-core queue of task ids woken by other threads.
 
 use crate::{reactor::Reactor, system};
+use evenkeel_model::cold::SortedMap;
 use std::{
-    collections::BTreeMap,
     fs::File,
     io::{self, Read, Write},
     mem,
@@ -14,7 +14,7 @@ use std::{
 };
 
 /// The mailboxes of all running cores in this process.
-static MAILBOXES: Mutex<BTreeMap<u32, Arc<Shared>>> = Mutex::new(BTreeMap::new());
+static MAILBOXES: Mutex<SortedMap<u32, Arc<Shared>>> = Mutex::new(SortedMap::new());
 static NEXT_CORE: AtomicU32 = AtomicU32::new(0);
 
 struct Shared {

@@ -14,6 +14,7 @@ use crate::{
     wake,
 };
 use evenkeel_host::BLOCK_BYTES;
+use evenkeel_model::cold::IndirectSort;
 use std::{
     io,
     rc::Rc,
@@ -100,7 +101,7 @@ fn choose(linked: Latency, dsync: Latency) -> SyncStrategy {
 }
 
 fn summary(mut samples: Vec<u64>) -> Latency {
-    samples.sort_unstable();
+    samples.sort_indirect();
     let middle = samples.len() / 2;
     match samples.get(middle) {
         Some(median) => {

@@ -1,7 +1,8 @@
 //! The CPUs that the process may use, grouped into physical cores and NUMA nodes.
 
 use crate::{core::Placement, system};
-use std::{collections::BTreeMap, fs, path::Path};
+use evenkeel_model::cold::{IndirectSort, SortedMap};
+use std::{fs, path::Path};
 
 /// The CPUs available to a process.
 #[derive(Clone, Debug)]
@@ -33,8 +34,8 @@ impl Topology {
         let list = |path: &str| parse_list(&fs::read_to_string(root.join(path)).unwrap_or_default());
         let cpus_of =
             |node| list(&format!("node/node{node}/cpulist")).into_iter().map(move |cpu| (cpu, node));
-        let numa_nodes: BTreeMap<usize, usize> = list("node/online").into_iter().flat_map(cpus_of).collect();
-        let mut cores = BTreeMap::<_, Vec<usize>>::new();
+        let numa_nodes: SortedMap<usize, usize> = list("node/online").into_iter().flat_map(cpus_of).collect();
+        let mut cores = SortedMap::<_, Vec<usize>>::new();
         for cpu in allowed {
             let siblings = list(&format!("cpu/cpu{cpu}/topology/thread_siblings_list"));
             let core = (*numa_nodes.get(cpu).unwrap_or(&0), *siblings.first().unwrap_or(cpu));
@@ -87,7 +88,7 @@ impl Topology {
                 order.extend(core.cpus.iter().enumerate().map(|(sibling, cpu)| (sibling, rank, *cpu)));
             }
         }
-        order.sort_unstable();
+        order.sort_indirect();
         let (.., cpu) = order[index % order.len()];
         Placement::Fixed(cpu)
     }

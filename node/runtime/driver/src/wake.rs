@@ -7,6 +7,7 @@ use crate::{
     limits::{WAKE_UP_TEST_TIME_MS, WAKE_UP_TESTS},
     reactor::Reactor,
 };
+use evenkeel_model::cold::IndirectSort;
 use std::{
     io::{self, Read, Write},
     os::unix::net::UnixStream,
@@ -66,6 +67,6 @@ pub async fn self_test(reactor: &Rc<Reactor>) -> io::Result<Duration> {
     while times.len() < WAKE_UP_TESTS && start.elapsed() < Duration::from_millis(WAKE_UP_TEST_TIME_MS) {
         times.push(alarm.ring().await?.elapsed());
     }
-    times.sort_unstable();
+    times.sort_indirect();
     Ok(times[times.len() / 2])
 }

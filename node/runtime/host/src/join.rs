@@ -2,48 +2,138 @@
 
 use crate::{Runtime, Urgency};
 use std::future::{Future, poll_fn};
+use std::ops::ControlFlow;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 
 /// Runs futures concurrently, starting them and returning their results in order.
-pub async fn all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    at_most(usize::MAX, futures).await
+pub fn all<F: Future, I: IntoIterator<Item = F>>(futures: I) -> Join<I::IntoIter, F> {
+    at_most(usize::MAX, futures)
 }
 
 /// Like `all`, with at most `limit` futures in flight.
-pub async fn at_most<F: Future>(limit: usize, futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    assert!(limit > 0, "otherwise none would ever begin");
-    let mut waiting = futures.into_iter().enumerate();
-    let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
-    let mut outputs: Vec<Option<F::Output>> = Vec::new();
-    poll_fn(|context| {
-        loop {
-            while running.len() < limit
-                && let Some((index, future)) = waiting.next()
-            {
-                running.push((index, Box::pin(future)));
-                outputs.push(None);
-            }
-            if running.is_empty() {
-                return Poll::Ready(());
-            }
-            let before = running.len();
-            running.retain_mut(|(index, future)| match future.as_mut().poll(context) {
-                Poll::Ready(output) => {
-                    outputs[*index] = Some(output);
-                    false
-                }
-                Poll::Pending => true,
-            });
-            if running.len() == before {
-                return Poll::Pending;
+pub fn at_most<F: Future, I: IntoIterator<Item = F>>(limit: usize, futures: I) -> Join<I::IntoIter, F> {
+    let slots = Slots { waiting: futures.into_iter(), started: Vec::new(), ends_all: |_| false };
+    Join { slots, window: Window::new(limit) }
+}
+
+/// Like `all`, but the first error drops the other futures.
+///
+/// # Errors
+/// That one.
+pub async fn try_all<T, E, F>(futures: impl IntoIterator<Item = F>) -> Result<Vec<T>, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let mut join = all(futures);
+    join.slots.ends_all = Result::is_err;
+    join.await.into_iter().collect()
+}
+
+/// The future of [`all`] and [`at_most`]. As an `async fn` it would take twice the machine code, for each of its callers.
+#[must_use = "futures do nothing unless they are awaited"]
+pub struct Join<I, F: Future> {
+    slots: Slots<I, F>,
+    window: Window,
+}
+
+// Only the futures are pinned, each in its box.
+impl<I, F: Future> Unpin for Join<I, F> {}
+
+impl<I: Iterator<Item = F>, F: Future> Future for Join<I, F> {
+    type Output = Vec<F::Output>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let Join { slots, window } = &mut *self;
+        ready!(window.poll(slots, context));
+        let mut outputs = Vec::with_capacity(slots.started.len());
+        for index in 0..slots.started.len() {
+            if let Slot::Ended(output) = std::mem::replace(&mut slots.started[index], Slot::Taken) {
+                outputs.push(output);
             }
         }
-    })
-    .await;
-    outputs.into_iter().map(|output| output.expect("every future has ended")).collect()
+        Poll::Ready(outputs)
+    }
+}
+
+enum Slot<F: Future> {
+    Running(Pin<Box<F>>),
+    Ended(F::Output),
+    Taken,
+}
+
+/// The futures of one call, and their outputs.
+struct Slots<I, F: Future> {
+    waiting: I,
+    started: Vec<Slot<F>>,
+    /// Whether an output makes the remaining futures pointless.
+    ends_all: fn(&F::Output) -> bool,
+}
+
+/// [`Slots`] without their types, so that [`Window`] is compiled once.
+trait AnySlots {
+    /// Starts the next future, and returns its index.
+    fn start(&mut self) -> Option<usize>;
+
+    /// Polls a running future. Breaks if its output ends all others.
+    fn poll(&mut self, index: usize, context: &mut Context<'_>) -> Poll<ControlFlow<()>>;
+}
+
+impl<I: Iterator<Item = F>, F: Future> AnySlots for Slots<I, F> {
+    fn start(&mut self) -> Option<usize> {
+        let future = self.waiting.next()?;
+        self.started.push(Slot::Running(Box::pin(future)));
+        Some(self.started.len() - 1)
+    }
+
+    fn poll(&mut self, index: usize, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
+        let slot = &mut self.started[index];
+        let Slot::Running(future) = slot else { unreachable!("an ended future has left the window") };
+        let output = ready!(future.as_mut().poll(context));
+        let flow = if (self.ends_all)(&output) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
+        *slot = Slot::Ended(output);
+        Poll::Ready(flow)
+    }
+}
+
+/// The indexes of the futures in flight.
+struct Window {
+    limit: usize,
+    running: Vec<usize>,
+}
+
+impl Window {
+    fn new(limit: usize) -> Window {
+        assert!(limit > 0, "otherwise none would ever begin");
+        Window { limit, running: Vec::new() }
+    }
+
+    fn poll(&mut self, slots: &mut dyn AnySlots, context: &mut Context<'_>) -> Poll<()> {
+        loop {
+            while self.running.len() < self.limit
+                && let Some(index) = slots.start()
+            {
+                self.running.push(index);
+            }
+            let mut pending = 0;
+            for at in 0..self.running.len() {
+                match slots.poll(self.running[at], context) {
+                    Poll::Ready(ControlFlow::Break(())) => return Poll::Ready(()),
+                    Poll::Ready(ControlFlow::Continue(())) => {}
+                    Poll::Pending => {
+                        self.running[pending] = self.running[at];
+                        pending += 1;
+                    }
+                }
+            }
+            if pending == self.running.len() {
+                return if pending == 0 { Poll::Ready(()) } else { Poll::Pending };
+            }
+            self.running.truncate(pending);
+        }
+    }
 }
 
 /// Returns the future's result, or `None` if `end` completes first.
@@ -181,6 +271,19 @@ mod tests {
             assert_eq!(most.get(), expected);
         }
         assert_eq!(run(all((0..8).map(&one))), Vec::from_iter(0..8));
+    }
+
+    #[test]
+    fn the_first_error_in_time_ends_the_other_futures() {
+        let finished = Cell::new(0);
+        let one = async |(polls, result): (u32, Result<u8, u8>)| {
+            after(polls).await;
+            finished.update(|finished| finished + 1);
+            result
+        };
+        assert_eq!(run(try_all([(9, Err(1)), (1, Ok(2)), (5, Err(3)), (9, Ok(4))].map(&one))), Err(3));
+        assert_eq!(finished.get(), 2);
+        assert_eq!(run(try_all([(3, Ok(1)), (1, Ok(2))].map(&one))), Ok(vec![1, 2]));
     }
 
     #[test]

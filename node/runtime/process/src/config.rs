@@ -11,12 +11,15 @@ pub use error::{ConfigError, fault};
 use evenkeel_model::ClusterId;
 use evenkeel_model::former_keys::from_toml;
 use evenkeel_model::redact::toml_error;
+use evenkeel_model::toml_file;
 use evenkeel_trust::plain_http::PlainUse;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
+use std::fmt::Display;
 use std::fs;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use toml::de::DeTable;
 
 /// The format of the log on standard error.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,24 +182,23 @@ pub fn read<C: DeserializeOwned>(
 ) -> Result<(C, toml::Table), ConfigError> {
     let text =
         fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-    let malformed = |error: toml::de::Error| {
-        let hint = hint(sections, error.message()).map(|name| format!("\ndid you mean `{name}`?"));
+    let explain = |message: &str, error: &dyn Display| {
+        let hint = hint(sections, message).map(|name| format!("\ndid you mean `{name}`?"));
         let reason = format!("{}{}", toml_error(&error), hint.unwrap_or_default());
         ConfigError::Parse { path: path.to_owned(), reason }
     };
+    let malformed = |error: toml::de::Error| explain(error.message(), &error);
     let mut given: toml::Table = from_toml(&text).map_err(malformed)?;
     overrides.apply(sections, &mut given)?;
     // Through text, because `Table::try_into` would compile a second deserializer for every section.
-    match toml::from_str(&given.to_string()) {
+    let overridden = given.to_string();
+    match toml_file::from_parsed(DeTable::parse(&overridden).map_err(malformed)?) {
         Ok(config) => Ok((config, given)),
         // If the file alone has the same error, that one includes the position.
-        Err(mut fault) => Err(malformed(match from_toml::<C>(&text) {
-            Err(placed) if placed.message() == fault.message() => placed,
-            _ => {
-                fault.set_input(None);
-                fault
-            }
-        })),
+        Err(mismatch) => Err(match from_toml::<C>(&text) {
+            Err(placed) if placed.message() == mismatch.message() => malformed(placed),
+            _ => explain(mismatch.message(), &mismatch),
+        }),
     }
 }
 
@@ -239,7 +241,7 @@ pub fn number_or_auto<'de, D: Deserializer<'de>, N: TryFrom<i64>>(
 /// There is no port, or the name has no address here.
 pub fn listen_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
     let text = String::deserialize(deserializer)?;
-    let unusable = |reason: &dyn std::fmt::Display| {
+    let unusable = |reason: &dyn Display| {
         D::Error::custom(format_args!("{text:?}: {reason}; it must be HOST:PORT, where HOST is this machine"))
     };
     let found: Vec<SocketAddr> = text.to_socket_addrs().map_err(|error| unusable(&error))?.collect();

@@ -5,6 +5,7 @@
 
 use crate::metric::{Metric, MetricKind};
 use evenkeel_host::histogram::{BOUNDS_US, BUCKETS, HistogramSnapshot};
+use evenkeel_model::cold::SortedMap;
 use metrics::{GaugeFn, HistogramFn, Label};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 type Family = (Metric, BTreeMap<String, Arc<Series>>);
 
 /// Process-wide, like the recorder of counters and gauges. Locked only to register and to list series.
-static FAMILIES: Mutex<BTreeMap<&str, Family>> = Mutex::new(BTreeMap::new());
+static FAMILIES: Mutex<SortedMap<&str, Family>> = Mutex::new(SortedMap::new());
 
 #[derive(Debug, Default)]
 pub(crate) struct Series {

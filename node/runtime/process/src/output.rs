@@ -92,7 +92,7 @@ impl Queue {
     fn start(stream: impl Write + Send + 'static) -> io::Result<Arc<Queue>> {
         let queue = Arc::<Queue>::default();
         let own = Arc::clone(&queue);
-        std::thread::Builder::new().name("output".to_owned()).spawn(move || own.write_all_to(stream))?;
+        evenkeel_tasks::spawn_thread("output", move || own.write_all_to(stream))?;
         Ok(queue)
     }
 

@@ -4,6 +4,7 @@
 
 use crate::histogram::{Series, render_label};
 use crate::metric::MetricKind;
+use evenkeel_model::cold::SortedMap;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -18,7 +19,7 @@ const PRUNED_SERIES_MIN: usize = 2048;
 #[derive(Clone, Debug, Default)]
 pub struct MetricsRecorder {
     /// Locked only to register and to list series.
-    families: Arc<Mutex<BTreeMap<String, Family>>>,
+    families: Arc<Mutex<SortedMap<String, Family>>>,
 }
 
 #[derive(Clone, Debug)]

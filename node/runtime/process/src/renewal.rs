@@ -15,7 +15,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -81,7 +81,7 @@ impl Renewal {
                 watch.poll(read(), now_s());
             }
         };
-        let thread = thread::Builder::new().name("certificates".to_owned()).spawn(run)?;
+        let thread = evenkeel_tasks::spawn_thread("certificates", run)?;
         Ok(Renewal { warning, stop: Some(stop), thread: Some(thread) })
     }
 

@@ -2,6 +2,7 @@
 //!
 //! They travel as JSON. Readers ignore unknown fields and default missing ones, so releases can be mixed.
 
+use evenkeel_model::cold::SortedMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -106,7 +107,7 @@ pub struct NodeUsage {
     /// Partitions led here. Only leaders measure replica lag.
     pub leaders: usize,
     /// The greatest lag among followers of partitions led here, by the follower's node. Zeros are omitted.
-    pub replica_lag_ms: BTreeMap<u32, u64>,
+    pub replica_lag_ms: SortedMap<u32, u64>,
     /// The age of the oldest change that a global index lacks.
     pub index_lag_ms: u64,
     /// The age of the oldest write that may not be archived; `None` if nothing is being archived.
@@ -118,9 +119,9 @@ pub struct NodeUsage {
 #[serde(default)]
 pub struct Detail {
     /// A router's requests by table name.
-    pub tables: BTreeMap<String, Rates>,
+    pub tables: SortedMap<String, Rates>,
     /// A node's requests by table id, from routers and native clients.
-    pub table_ids: BTreeMap<u64, Rates>,
+    pub table_ids: SortedMap<u64, Rates>,
     /// A router's requests whose table is unknown, or all requests of native clients at a node.
     pub others: Rates,
     /// Requests per second that lacked a valid signature or a permission.

@@ -2,6 +2,7 @@
 //! or busy.
 
 use crate::guard::{self, Guard, Visit};
+use crate::https::Duplex;
 use crate::https::Https;
 use crate::origin::BrowserRule;
 use bytes::Bytes;
@@ -17,9 +18,8 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
@@ -80,14 +80,14 @@ impl WebServer {
         let shown = Arc::new(GuardedSite { name: name.to_owned(), site, guard, max_wait });
         let (stop, stopped) = oneshot::channel();
         let run = move || {
-            runtime.block_on(async {
+            evenkeel_tasks::block_on(&runtime, async {
                 tokio::select! {
                     () = serve(listener, shown, https) => {}
                     _ = stopped => {}
                 }
             });
         };
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(run)?;
+        let thread = evenkeel_tasks::spawn_thread(name, run)?;
         Ok(WebServer { address, scheme, stop: Some(stop), thread: Some(thread) })
     }
 
@@ -118,7 +118,7 @@ struct GuardedSite<S> {
 }
 
 async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>, https: Option<Https>) {
-    let mut connections: VecDeque<tokio::task::JoinHandle<()>> = VecDeque::new();
+    let mut connections: VecDeque<evenkeel_tasks::Task<()>> = VecDeque::new();
     loop {
         let Ok((stream, from)) = listener.accept().await else {
             // For example, too many open files. The connection stays queued, so an immediate retry would spin.
@@ -134,13 +134,13 @@ async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>, https
             drop(oldest.await);
         }
         let (shown, https) = (shown.clone(), https.clone());
-        connections.push_back(tokio::spawn(async move {
+        connections.push_back(evenkeel_tasks::spawn(async move {
             match https {
-                None => serve_connection(stream, from, shown).await,
+                None => serve_connection(Box::new(stream), from, shown).await,
                 Some(https) => {
                     let handshake = https.accept(stream, |stream| stream);
                     if let Ok(Ok(stream)) = tokio::time::timeout(shown.max_wait, handshake).await {
-                        serve_connection(stream, from, shown).await;
+                        serve_connection(Box::new(stream), from, shown).await;
                     }
                 }
             }
@@ -150,7 +150,7 @@ async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>, https
 
 /// Answers the requests of a connection until it ends.
 async fn serve_connection<S: Site>(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: Box<dyn Duplex + Send>,
     from: SocketAddr,
     shown: Arc<GuardedSite<S>>,
 ) {

@@ -6,7 +6,8 @@
 
 use crate::event::EVENT_BYTES_MAX;
 use crate::{Event, Identity, Trail};
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use evenkeel_model::cold::SortedMap;
+use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, Hash};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -67,7 +68,7 @@ struct Waiting {
     /// The latest event for each hash of a key.
     latest: HashMap<u64, usize>,
     /// By verified name; the empty one stands for all other senders.
-    senders: BTreeMap<String, Share>,
+    senders: SortedMap<String, Share>,
 }
 
 struct Share {

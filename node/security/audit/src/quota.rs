@@ -1,7 +1,7 @@
 //! Each sender's share of the `rejected` trail. Without an archive, one flood would otherwise displace all other events.
 
 use crate::{Event, Identity, Source, Trail};
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 
 /// A sender may store 1 MiB at once, and then 100 bytes per second.
 const BYTE_COST_MS: u64 = 10;
@@ -11,8 +11,8 @@ const BURST_MS: u64 = (1 << 20) * BYTE_COST_MS;
 #[derive(Debug, Default)]
 pub struct Quotas {
     /// Until when each sender's events are paid for.
-    paid_until_ms: BTreeMap<Option<String>, u64>,
-    dropped: BTreeMap<Option<String>, (Identity, u64)>,
+    paid_until_ms: SortedMap<Option<String>, u64>,
+    dropped: SortedMap<Option<String>, (Identity, u64)>,
 }
 
 impl Quotas {

@@ -1,7 +1,8 @@
 //! The tables whose data events are recorded.
 
 use evenkeel_model::catalogue::SecurityRows;
-use std::collections::{BTreeMap, BTreeSet};
+use evenkeel_model::cold::SortedMap;
+use std::collections::BTreeSet;
 
 /// A security row with this prefix and a table's name holds `read`, `write` or `all`.
 pub const SELECTION_PREFIX: &str = "audit/";
@@ -13,7 +14,7 @@ pub const KEYS_SUFFIX: &str = "+keys";
 #[derive(Debug, Default)]
 pub struct Selection {
     /// Whether reads and whether writes are recorded.
-    tables: BTreeMap<String, [bool; 2]>,
+    tables: SortedMap<String, [bool; 2]>,
     with_keys: BTreeSet<String>,
 }
 

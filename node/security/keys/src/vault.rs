@@ -128,7 +128,7 @@ impl Vault {
             client = client.tls_certs_only(roots);
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let response = runtime.block_on(async {
+        let response = evenkeel_tasks::block_on(&runtime, async {
             let mut request = client.build()?.post(url).header("x-vault-request", "true");
             for (name, value) in [("x-vault-token", &token), ("x-vault-namespace", &self.namespace)] {
                 if let Some(value) = value {

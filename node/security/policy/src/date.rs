@@ -2,6 +2,7 @@
 
 use crate::json::{Object, list, members};
 use crate::policy::statements;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::text::date;
 use evenkeel_model::time::time_text;
 
@@ -27,7 +28,7 @@ fn w3c_seconds(value: &str) -> Option<u64> {
 pub(crate) fn with_portable_dates(document: &str) -> String {
     let mut values: Vec<&str> = statements(document).into_iter().flatten().flat_map(date_values).collect();
     // Each is a slice of the document, which gives its position.
-    values.sort_by_key(|json| json.as_ptr().addr());
+    values.sort_indirect_by_key(|json| json.as_ptr().addr());
     let mut portable = document.to_owned();
     for json in values.into_iter().rev() {
         let value = evenkeel_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());

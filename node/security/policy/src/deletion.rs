@@ -11,6 +11,7 @@ use crate::principal::Principal;
 use crate::role::ROLE_PREFIX;
 use crate::stored::StoredPolicy;
 use evenkeel_model::catalogue::{SecurityRow, USER_NAME_BYTES_MAX, user_security_name};
+use evenkeel_model::cold::IndirectSort;
 
 /// With a role's name appended, the setting whose revision is the time of its last deletion.
 pub const DELETED_ROLE_PREFIX: &str = "deleted-role/";
@@ -52,7 +53,7 @@ impl Deletion<'_> {
         let statements = statements(document).into_iter().flatten();
         let mut grants: Vec<_> = statements.flat_map(|statement| self.grants(statement)).collect();
         // Each is a slice of the document, which gives its position.
-        grants.sort_by_key(|(json, _)| json.as_ptr().addr());
+        grants.sort_indirect_by_key(|(json, _)| json.as_ptr().addr());
         let mut renamed = document.to_owned();
         for (json, text) in grants.into_iter().rev() {
             let start = json.as_ptr().addr() - document.as_ptr().addr();

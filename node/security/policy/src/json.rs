@@ -1,14 +1,14 @@
 //! Strict JSON access. `serde_json::Value` would drop repeated members and round numbers.
 
 use evenkeel_json::Raw;
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 
 /// The members of an object, as JSON text.
-pub(crate) struct Object<'a>(pub BTreeMap<String, &'a str>);
+pub(crate) struct Object<'a>(pub SortedMap<String, &'a str>);
 
 impl<'a> Object<'a> {
     pub fn parse(json: &'a str) -> Result<Object<'a>, String> {
-        let mut members = BTreeMap::new();
+        let mut members = SortedMap::new();
         for (name, value) in Raw::new(json).and_then(Raw::members).map_err(|error| error.to_string())? {
             if members.contains_key(&name) {
                 return Err(format!("duplicate element {name:?}"));

@@ -1,8 +1,8 @@
 //! Reports of the credentials that running processes have loaded. They guard against outages and authorize nothing.
 
 use crate::{Fingerprint, lock};
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Mutex;
 
@@ -89,13 +89,13 @@ impl Credentials {
 pub struct Registry {
     servers: Mutex<Reports>,
     applications: Mutex<Reports>,
-    unenforced: Mutex<BTreeSet<UnenforcedUse>>,
+    unenforced: Mutex<SortedSet<UnenforcedUse>>,
 }
 
 #[derive(Default)]
 struct Reports {
     /// The time and the report, by process.
-    latest: BTreeMap<u64, (u64, Vec<u8>)>,
+    latest: SortedMap<u64, (u64, Vec<u8>)>,
     swept_ms: u64,
 }
 

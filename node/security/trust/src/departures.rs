@@ -2,6 +2,7 @@
 
 use crate::{Fingerprint, REVOKED_PREFIX};
 use evenkeel_model::catalogue::{SecurityRow, SecurityRows};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -42,8 +43,8 @@ impl Departures {
         };
         let keys = rows.with_prefix(REVOKED_PREFIX).filter(may_be_node);
         Departures {
-            nodes: removed.iter().map(|node| node.0).collect(),
-            keys: keys.map(|row| row.name[REVOKED_PREFIX.len()..].to_owned()).collect(),
+            nodes: removed.iter().map(|node| node.0).collect_by_insert(),
+            keys: keys.map(|row| row.name[REVOKED_PREFIX.len()..].to_owned()).collect_by_insert(),
         }
     }
 

@@ -17,7 +17,7 @@ pub use departures::{DEPARTURES_PREFIX, Departures, MACHINE_PREFIX, machine_sett
 pub use file::default_path;
 pub use fingerprint::Fingerprint;
 
-use std::collections::BTreeSet;
+use evenkeel_model::cold::SortedSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
@@ -47,7 +47,7 @@ struct State {
 
 #[derive(Clone, Default)]
 struct List {
-    keys: BTreeSet<Fingerprint>,
+    keys: SortedSet<Fingerprint>,
     /// When it last matched the catalogue, in Unix seconds.
     confirmed_s: Option<u64>,
 }

@@ -9,6 +9,7 @@
 use crate::config::NodeEntry;
 use crate::store::StoreError;
 use evenkeel_driver::{create_dir, write_file};
+use evenkeel_model::toml_file;
 use evenkeel_node_service::enrollment::Assignment;
 use evenkeel_process::system::random;
 use evenkeel_wire::message::{NamedNode, NodeAddress};
@@ -42,7 +43,7 @@ impl Record {
     pub fn read(data: &[PathBuf]) -> Result<Record, StoreError> {
         let path = directory(data).join(FILE);
         match fs::read_to_string(&path) {
-            Ok(text) => toml::from_str(&text)
+            Ok(text) => toml_file::from_str(&text)
                 .map_err(|error| StoreError::Malformed { path, reason: error.to_string() }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Record::default()),
             Err(source) => Err(StoreError::File { path, source }),

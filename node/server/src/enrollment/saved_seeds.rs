@@ -6,7 +6,7 @@ use evenkeel_host::Runtime;
 use evenkeel_model::NodeStatus;
 use evenkeel_process::config::in_url;
 use std::path::{Path, PathBuf};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 const SEEDS_MAX: usize = 16;
@@ -45,7 +45,7 @@ impl SavedSeeds {
                         );
                     }
                 };
-                (writer, self.seeds) = (Builder::new().name("seeds".to_owned()).spawn(write).ok(), seeds);
+                (writer, self.seeds) = (evenkeel_tasks::spawn_thread("seeds", write).ok(), seeds);
             }
             runtime.until_round(CHECK_INTERVAL).await;
         }

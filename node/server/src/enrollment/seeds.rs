@@ -4,10 +4,10 @@ use crate::config::host_and_port;
 use crate::peers::Peers;
 use evenkeel_host::join::all;
 use evenkeel_model::ClusterId;
+use evenkeel_model::cold::SortedSet;
 use evenkeel_node_service::enrollment::{Resolving, SeedReply, Seeds};
 use evenkeel_node_service::transport::Encoder;
 use evenkeel_wire::Frame;
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -38,7 +38,7 @@ impl Seeds for QuicSeeds {
 
     fn resolve(&self) -> Resolving<'_> {
         Box::pin(async {
-            let mut found = BTreeSet::new();
+            let mut found = SortedSet::new();
             for resolved in all(self.seeds.iter().map(|seed| self.addresses(seed))).await {
                 match resolved {
                     Ok(addresses) => found.extend(addresses.into_iter().map(Ok)),

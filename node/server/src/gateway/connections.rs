@@ -8,6 +8,7 @@ use crate::dns::DnsCache;
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::pairing::PeerRegion;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_node_service::gateway::{LinkReply, RegionLink};
 use evenkeel_node_service::transport::Encoder;
 use evenkeel_quic::limits::WIDE_AREA_LANES;
@@ -19,7 +20,6 @@ use evenkeel_trust::{Departures, Fingerprint};
 use evenkeel_wire::Frame;
 use evenkeel_wire::message::{RegionError, TrafficClass};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -80,7 +80,7 @@ type Outbound = Rc<Mutex<Option<Dialled>>>;
 /// A connection's requests without a response, with their sizes.
 #[derive(Default)]
 struct Unanswered {
-    requests: BTreeMap<u64, (usize, oneshot::Sender<Frame>)>,
+    requests: SortedMap<u64, (usize, oneshot::Sender<Frame>)>,
     bytes: usize,
 }
 
@@ -89,13 +89,13 @@ pub struct Connections {
     pub endpoint: Endpoint,
     core: Core,
     names: Arc<DnsCache>,
-    verifiers: RefCell<BTreeMap<String, NodeVerifier>>,
+    verifiers: RefCell<SortedMap<String, NodeVerifier>>,
     /// The certificates that each region has ended.
-    departures: RefCell<BTreeMap<String, Departures>>,
+    departures: RefCell<SortedMap<String, Departures>>,
     /// The authenticated region of each connection, in either direction.
-    regions: RefCell<BTreeMap<ConnectionId, String>>,
-    outbound: RefCell<BTreeMap<Destination, Outbound>>,
-    waiting: RefCell<BTreeMap<ConnectionId, Unanswered>>,
+    regions: RefCell<SortedMap<ConnectionId, String>>,
+    outbound: RefCell<SortedMap<Destination, Outbound>>,
+    waiting: RefCell<SortedMap<ConnectionId, Unanswered>>,
     next_request: Cell<u64>,
 }
 
@@ -118,8 +118,8 @@ impl Connections {
     /// Replaces the trusted regions, and closes the connections of all others and of departed nodes.
     pub fn trust_only(
         &self,
-        verifiers: BTreeMap<String, NodeVerifier>,
-        departures: BTreeMap<String, Departures>,
+        verifiers: SortedMap<String, NodeVerifier>,
+        departures: SortedMap<String, Departures>,
     ) {
         self.outbound.borrow_mut().retain(|(region, ..), _| verifiers.contains_key(region));
         self.verifiers.replace(verifiers);

@@ -14,11 +14,11 @@
 
 use super::file::PanicFile;
 use super::sites::{self, Site};
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_model::{PartitionId, TableId};
 use evenkeel_node_service::{HeldWork, QuarantinedOperation, WorkKind};
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::PanicReport;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -142,8 +142,8 @@ impl NodeRecords {
             all.records.extend(file.records);
             all.sites.extend(file.sites);
         }
-        all.records.sort_by_key(|record| record.last_seconds);
-        all.sites.sort_by_key(|site| site.seconds);
+        all.records.sort_indirect_by_key(|record| record.last_seconds);
+        all.sites.sort_indirect_by_key(|site| site.seconds);
         Ok(all)
     }
 
@@ -152,7 +152,7 @@ impl NodeRecords {
     }
 
     /// The tables whose replicas are all quarantined, each with the panic that decided it.
-    pub fn tables(&self) -> BTreeMap<TableId, Record> {
+    pub fn tables(&self) -> SortedMap<TableId, Record> {
         let of_replicas = self.repeated().filter(|record| record.operation.is_none());
         of_replicas.filter_map(|record| Some((record.table?, record.clone()))).collect()
     }
@@ -164,7 +164,7 @@ impl NodeRecords {
             let (partition, location) = (record.partition, record.location.clone());
             Some(((table, kind as u16), QuarantinedOperation { table, kind, partition, location }))
         };
-        quarantined.filter_map(operation).collect::<BTreeMap<_, _>>().into_values().collect()
+        quarantined.filter_map(operation).collect::<SortedMap<_, _>>().into_values().collect()
     }
 
     pub fn held_work(&self) -> Vec<HeldWork> {

@@ -5,11 +5,11 @@
 //! an activity, or the number of a kind of request. Release 0.5.0 ignores such a line, which begins with no partition.
 
 use super::records::WINDOW_SECONDS;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{PartitionId, TableId};
 use evenkeel_node_service::{HeldWork, WorkKind};
 use evenkeel_storage::Activity;
 use evenkeel_wire::Kind;
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// The last panic of one table's work at one location.
@@ -70,7 +70,7 @@ pub fn repeated(sites: &[Site]) -> impl Iterator<Item = &Site> {
 
 /// What a node with these sites holds back. Each kind of work names the last of its sites.
 pub fn held_work(sites: &[Site]) -> Vec<HeldWork> {
-    let last: BTreeMap<String, &Site> = repeated(sites).map(|site| (site.work.to_string(), site)).collect();
+    let last: SortedMap<String, &Site> = repeated(sites).map(|site| (site.work.to_string(), site)).collect();
     let held = |site: &Site| HeldWork {
         work: site.work,
         partition: site.partition,

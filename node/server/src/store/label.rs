@@ -5,6 +5,8 @@
 
 use super::error::{StoreError, at};
 use evenkeel_driver::write_file;
+use evenkeel_model::cold::CollectByInsert;
+use evenkeel_model::toml_file;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -94,11 +96,11 @@ impl Label {
             read => read.map_err(at(&path))?,
         };
         let malformed = |reason: String| StoreError::Malformed { path: path.clone(), reason };
-        let table: toml::Table = toml::from_str(&text).map_err(|error| malformed(error.to_string()))?;
+        let table: toml::Table = toml_file::from_str(&text).map_err(|error| malformed(error.to_string()))?;
         if let Some(format) = table.get(FORMAT) {
             return Err(StoreError::TooNew { data: data.to_owned(), format: format.clone() });
         }
-        let file: StoreFile = toml::from_str(&text).map_err(|error| malformed(error.to_string()))?;
+        let file: StoreFile = toml_file::from_str(&text).map_err(|error| malformed(error.to_string()))?;
         let store = u128::from_str_radix(&file.store, 16);
         let store = store.map_err(|_| malformed("store must be hexadecimal digits".to_owned()))?;
         let layout = file.layout.map_or_else(|| Layout::infer(data), Ok)?;
@@ -128,7 +130,13 @@ pub fn shards_in(data: &Path) -> Result<BTreeSet<usize>, StoreError> {
         listed => listed.and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(at(data))?,
     };
     let number = |entry: &fs::DirEntry| {
-        entry.file_name().to_str()?.strip_prefix("shard-").filter(|digits| digits.len() == 4)?.parse().ok()
+        entry
+            .file_name()
+            .to_str()?
+            .strip_prefix("shard-")
+            .filter(|digits| digits.len() == 4)?
+            .parse::<usize>()
+            .ok()
     };
-    Ok(entries.iter().filter_map(number).collect())
+    Ok(entries.iter().filter_map(number).collect_by_insert())
 }

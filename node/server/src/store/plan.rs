@@ -7,9 +7,10 @@ use super::error::StoreError;
 use super::label::{DriveEntry, DriveId, Label, Layout, ShardEntry, shard_directory, shards_in};
 use crate::config::NodeConfig;
 use evenkeel_keys::RootKey;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_process::system::random;
 use evenkeel_wire::message::encrypted_store_id;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -115,7 +116,7 @@ impl Plan {
         if plan.next != plan.current || plan.drives.len() > 1 || plan.current.drives.len() > 1 {
             plan.next.drives =
                 plan.drives.iter().map(|drive| DriveEntry::new(drive.id, &drive.path)).collect();
-            plan.next.drives.sort_by_key(|entry| entry.id);
+            plan.next.drives.sort_indirect_by_key(|entry| entry.id);
         }
         if plan.next != plan.current {
             plan.next.revision = plan.current.revision.saturating_add(1);
@@ -245,7 +246,7 @@ impl Plan {
 
 /// Rejects two paths to one directory.
 pub fn check_distinct(paths: &[PathBuf]) -> Result<(), StoreError> {
-    let mut seen = BTreeMap::new();
+    let mut seen = SortedMap::new();
     for other in paths {
         let Ok(metadata) = fs::metadata(other) else { continue };
         if let Some(one) = seen.insert((metadata.dev(), metadata.ino()), other) {
@@ -266,7 +267,7 @@ fn newest_label<'a>(drives: &'a [Drive], owner: &str) -> Result<Option<&'a Label
     let Some((source, newest)) = labelled().max_by_key(|(_, label)| label.layout.revision) else {
         return Ok(None);
     };
-    let mut seen = BTreeMap::new();
+    let mut seen = SortedMap::new();
     for (path, Label { store, drive, layout }) in labelled() {
         let has_diverged = layout.revision == newest.layout.revision && layout.shards != newest.layout.shards;
         if *store != newest.store || has_diverged {

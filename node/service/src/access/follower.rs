@@ -7,6 +7,7 @@ use crate::context::ShardContext;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::{Comparison, Map};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{ShardAddr, ShardId, Slot};
 use evenkeel_wire::message::{MapPart, MapsCompared, Page, Range};
 use evenkeel_wire::{Kind, decode};
@@ -82,7 +83,7 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
             }
         }
         let (mut source, mut replicas) = (None, self.context.catalogue());
-        replicas.sort_by_key(|&replica| self.context.transport.failure(replica).is_some());
+        replicas.sort_indirect_by_key(|&replica| self.context.transport.failure(replica).is_some());
         for replica in replicas {
             if self.compare(replica, latest.unwrap_or(self.slot), false).await.is_some() {
                 source = Some(replica);

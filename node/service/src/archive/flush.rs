@@ -10,6 +10,7 @@ use evenkeel_archive::limits::{COMMAND_TIMEOUT, PARTITIONS_AT_ONCE};
 use evenkeel_control::CallError;
 use evenkeel_host::join::{at_most, unless};
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{PartitionId, Timestamp};
 use evenkeel_partition::Partition;
 use evenkeel_wire::message::ArchiveUpTo;
@@ -29,7 +30,8 @@ const NAMED_MAX: usize = 10;
 pub async fn flush_archive<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
     let Ok(archiver) = context.archive.archiver() else { return };
     let (time, partitions) = (Timestamp(context.shard.wall_ns()), context.shard.partitions());
-    let left: RefCell<BTreeSet<u64>> = RefCell::new(partitions.iter().map(|one| one.row().id.0).collect());
+    let left: RefCell<BTreeSet<u64>> =
+        RefCell::new(partitions.iter().map(|one| one.row().id.0).collect_by_insert());
     let flushes = partitions.iter().map(|partition| async {
         if flush_partition(context, &archiver, partition, time).await {
             left.borrow_mut().remove(&partition.row().id.0);

@@ -5,6 +5,7 @@ use crate::transport::{encoder, refusal_text};
 use evenkeel_host::join::at_most;
 use evenkeel_model::NodeId;
 use evenkeel_model::catalogue::zones::{CATALOGUE_REPLICAS, check_zones};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_wire::message::{FormCluster, NamedNode};
 use evenkeel_wire::{Cause, Kind, Refusal};
 use std::net::SocketAddr;
@@ -84,7 +85,7 @@ impl Bootstrap {
         &mut self,
         mut nodes: Vec<(SocketAddr, NamedNode)>,
     ) -> Result<(SocketAddr, Vec<NamedNode>), String> {
-        nodes.sort_by_cached_key(|(_, node)| {
+        nodes.sort_indirect_by_key(|(_, node)| {
             (self.first.as_ref() != Some(&node.name), node.name.clone(), node.nonce)
         });
         nodes.dedup_by(|(_, one), (_, other)| one == other);

@@ -8,6 +8,7 @@ use crate::session::check_cluster;
 use evenkeel_control::{ControlError, REGISTER_PAUSE};
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{ShardAddr, ShardId};
 use evenkeel_wire::message::{AskMembership, Enroll, Enrolled, Membership, NamedNode};
 use evenkeel_wire::{Frame, decode, encode};
@@ -66,7 +67,7 @@ async fn forward<D: Disk, R: Runtime>(context: &ShardContext<D, R>, node: NamedN
     };
     // The local replica may not know that it was replaced, or who has joined since.
     let places: BTreeSet<_> =
-        context.catalogue().into_iter().chain(context.identity.nodes.holders()).collect();
+        context.catalogue().into_iter().chain(context.identity.nodes.holders()).collect_by_insert();
     let places = places.into_iter();
     let responses = all(places.map(|place| context.runtime.within(FORWARD_TIMEOUT, ask(place)))).await;
     let found = responses.iter().flatten().flatten().find_map(|frame| decode::<Enrolled>(frame).ok());

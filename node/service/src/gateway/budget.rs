@@ -2,9 +2,9 @@
 //! items starve control messages.
 
 use super::call::{Call, MESSAGE_BYTES_MAX};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_wire::message::{RegionError, TrafficClass};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Charged per request, for its task and bookkeeping.
@@ -33,7 +33,7 @@ type UsedBytes = Rc<Cell<usize>>;
 
 /// The bytes in flight in one direction.
 #[derive(Default)]
-pub(super) struct Budget(RefCell<BTreeMap<(String, TrafficClass), UsedBytes>>);
+pub(super) struct Budget(RefCell<SortedMap<(String, TrafficClass), UsedBytes>>);
 
 /// Returns its bytes when dropped.
 pub(super) struct Reservation {

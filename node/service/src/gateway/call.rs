@@ -3,12 +3,12 @@
 use crate::transport::refusal_text;
 use bytes::Bytes;
 use evenkeel_model::ClusterId;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_wire::message::{
     ArchivedCallRegion, CallRegion, PingRegion, RegionError, RegionResponse, TrafficClass,
 };
 use evenkeel_wire::{Frame, decode, encode};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -124,6 +124,6 @@ pub(super) type PendingResult = oneshot::Receiver<CallResult>;
 /// The calls that are between two polls, by ticket.
 #[derive(Default)]
 pub(super) struct PendingCalls {
-    pub(super) calls: RefCell<BTreeMap<u64, PendingResult>>,
+    pub(super) calls: RefCell<SortedMap<u64, PendingResult>>,
     pub(super) issued: Cell<u64>,
 }

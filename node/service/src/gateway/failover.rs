@@ -5,9 +5,9 @@
 
 use super::call::{Attempt, CallResult};
 use evenkeel_host::Runtime;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_wire::message::RegionError;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
 /// Minimum interval between pings through a failed gateway.
@@ -24,7 +24,7 @@ struct Failure {
 
 /// The gateways that have failed, by destination region.
 #[derive(Default)]
-pub(super) struct Failover<G>(RefCell<BTreeMap<String, BTreeMap<G, Failure>>>);
+pub(super) struct Failover<G>(RefCell<SortedMap<String, SortedMap<G, Failure>>>);
 
 impl<G: Clone + Ord> Failover<G> {
     /// Sorts gateways by preference, and returns those that are due for a ping.
@@ -33,7 +33,7 @@ impl<G: Clone + Ord> Failover<G> {
         let mut regions = self.0.borrow_mut();
         let Some(failures) = regions.get_mut(region) else { return Vec::new() };
         failures.retain(|gateway, _| gateways.contains(gateway));
-        gateways.sort_by_key(|gateway| failures.get(gateway).copied());
+        gateways.sort_indirect_by_key(|gateway| failures.get(gateway).copied());
         let due = failures.iter_mut().filter(|(_, failure)| now_ns >= failure.probed_ns + PROBE_INTERVAL_NS);
         due.map(|(gateway, failure)| {
             failure.probed_ns = now_ns;

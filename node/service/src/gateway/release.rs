@@ -8,10 +8,10 @@ use super::call::Call;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ClusterId;
 use evenkeel_model::catalogue::pairing::Pairings;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_wire::message::{AskVersions, RegionError};
 use evenkeel_wire::{Refusal, encode, frame};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// A refused region is probed again after this time.
@@ -29,7 +29,7 @@ enum Release {
 
 /// What probes have found.
 #[derive(Default)]
-pub(super) struct Releases(RefCell<BTreeMap<ClusterId, Release>>);
+pub(super) struct Releases(RefCell<SortedMap<ClusterId, Release>>);
 
 impl Releases {
     pub(super) fn record_supported(&self, cluster: ClusterId) {

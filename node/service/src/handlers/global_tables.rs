@@ -5,6 +5,7 @@ use crate::gateway::Origin;
 use crate::response::{Rejection, Response, reply};
 use crate::transport::try_in_turn;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_wire::message::{Redirect, ReplicaCall, ReplicaReply, named_leader};
 use evenkeel_wire::{Cause, Frame, Refusal, RefusalCode, decode};
 
@@ -17,8 +18,9 @@ pub(crate) async fn replica_call_from<D: Disk, R: Runtime>(
     let ReplicaCall { request, .. } = decode::<ReplicaCall>(frame)?.into();
     let call = &ReplicaCall { region: origin.region.clone(), table: origin.table.clone(), request };
     let mut places = context.catalogue();
-    places
-        .sort_by_key(|&place| (place != context.identity.place, context.transport.failure(place).is_some()));
+    places.sort_indirect_by_key(|&place| {
+        (place != context.identity.place, context.transport.failure(place).is_some())
+    });
     let send = |place| async move {
         let response = context.call_shard(place, call).await.ok_or(None)?;
         match (decode::<ReplicaReply>(&response), Refusal::read(&response)) {

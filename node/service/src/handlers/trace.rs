@@ -10,6 +10,7 @@ use crate::response::{Rejection, Response, reply};
 use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot};
 use evenkeel_partition::{Partition, Progress};
 use evenkeel_wire::frame::{open, open_exact};
@@ -167,7 +168,7 @@ fn steps_of(slot: Slot, seen: &[(u64, Progress)], began_ns: u64) -> Vec<TraceSte
     steps.extend(late);
     let step = |(after_ns, what): (Option<u64>, String)| Some(TraceStep { after_ns: after_ns?, what });
     let mut steps: Vec<TraceStep> = steps.into_iter().filter_map(step).collect();
-    steps.sort_by_key(|step| step.after_ns);
+    steps.sort_indirect_by_key(|step| step.after_ns);
     steps
 }
 

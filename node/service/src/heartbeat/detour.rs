@@ -11,12 +11,12 @@ use crate::session::{Session, only_from};
 use crate::transport::seal;
 use evenkeel_control::CallError;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{PartitionId, ShardAddr};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::{AskClock, HealthReport, Redirect, RelayedReport, named_leader};
 use evenkeel_wire::{Cause, Frame, Kind, decode};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// By then a dead leader has been replaced, and followers no longer name it.
@@ -25,7 +25,7 @@ const CUT_AFTER_NS: u64 = 3_000_000_000;
 /// The shards that have not answered this one's heartbeats.
 #[derive(Default)]
 pub(super) struct Unanswered {
-    since_ns: RefCell<BTreeMap<ShardAddr, u64>>,
+    since_ns: RefCell<SortedMap<ShardAddr, u64>>,
     is_probing: Cell<bool>,
 }
 

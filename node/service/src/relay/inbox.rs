@@ -2,10 +2,10 @@
 
 use evenkeel_control::CallError;
 use evenkeel_model::ShardAddr;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_wire::Frame;
 use evenkeel_wire::message::NodeAddress;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, oneshot};
 
@@ -30,7 +30,7 @@ pub(crate) struct Inbox {
 
 #[derive(Default)]
 pub(super) struct Queue {
-    pub calls: BTreeMap<u64, Call>,
+    pub calls: SortedMap<u64, Call>,
     pub last_id: u64,
     pub is_stalled: bool,
 }

@@ -13,6 +13,7 @@ use evenkeel_changes::{Owner, TableRef, WorkerReply};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_regions::{CallError, Environment, Reply, Settings};
 use evenkeel_wire::message::{
     DigestRange, Done, MergeRows, PartitionLocation, RangeDigest, RegionError, ReplicatedRow, RewriteKey,
@@ -91,7 +92,7 @@ impl<D: Disk, R: Runtime> RegionRouter<D, R> {
         let request = decode::<MergeRows>(frame)?;
         let (link, is_resync) = ((&request.link).into(), request.is_resync);
         let mut rows: Vec<ReplicatedRow<'_>> = request.rows.iter().map(ReplicatedRow::from).collect();
-        rows.sort_by_key(|row| row.key);
+        rows.sort_indirect_by_key(|row| row.key);
         let (mut pending, mut floor) = (vec![rows.as_slice()], Timestamp::default());
         for _ in 0..ATTEMPTS_MAX {
             let mut groups = Vec::new();

@@ -6,6 +6,7 @@ use evenkeel_changes::{Owner, Reply, TableRef, Transport, WorkerReply, WorkerReq
 use evenkeel_control::Nodes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ShardAddr;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_wire::message::{
     ArchivedLookupResponse, AskClock, ChangesAck, Clock, ConditionFailed, FeedState, GetResponse, LookUps,
     Lookup, LookupResponse, LookupTarget, PartitionLocation, Written,
@@ -64,7 +65,7 @@ async fn look_up<D: Disk, R: Runtime>(
     let query = Lookup { table: table.name, sought: LookupTarget::Owner, key };
     let query = LookUps { is_sure, asked: vec![query] };
     let mut holders = context.catalogue();
-    holders.sort_by_key(|holder| *holder != context.identity.place);
+    holders.sort_indirect_by_key(|holder| *holder != context.identity.place);
     for holder in holders {
         let reply = context.call_shard(holder, &query).await;
         if let Some(found) = reply.as_ref().and_then(|reply| decode::<LookupResponse>(reply).ok()) {

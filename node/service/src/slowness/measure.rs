@@ -3,8 +3,8 @@
 use crate::transport::Path;
 use evenkeel_host::histogram::{BOUNDS_US, HistogramSnapshot};
 use evenkeel_model::NodeId;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_wire::message::Performance;
-use std::collections::BTreeMap;
 
 /// A drive that completes this many reads in a round is busy, not slow: its load would follow the leaders.
 const BUSY_READS: u64 = 2_000;
@@ -35,8 +35,8 @@ impl Totals {
     }
 
     fn loss_since(&self, before: &Totals) -> Vec<(NodeId, u8)> {
-        let before: BTreeMap<u64, &Path> = before.paths.iter().map(|path| (path.connection, path)).collect();
-        let (mut nodes, mut bytes) = (BTreeMap::new(), 0);
+        let before: SortedMap<u64, &Path> = before.paths.iter().map(|path| (path.connection, path)).collect();
+        let (mut nodes, mut bytes) = (SortedMap::new(), 0);
         for path in &self.paths {
             let Some(before) = before.get(&path.connection) else { continue };
             let (sent, lost) = nodes.entry(path.to.node).or_insert((0, 0));

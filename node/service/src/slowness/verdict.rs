@@ -1,8 +1,8 @@
 //! Decides whether a shard is an outlier among its peers, with hysteresis. A round is one second.
 
 use evenkeel_model::NodeId;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_wire::message::Performance;
-use std::collections::BTreeMap;
 
 /// Figures below these are never a reason to move.
 pub(super) const READ_US_MIN: u64 = 20_000;
@@ -21,7 +21,7 @@ const FORGOTTEN_ROUNDS: u32 = 2 * RECOVERY_ROUNDS_MAX;
 /// The upper median of at least two figures. One peer cannot show which side is at fault.
 fn median(figures: impl Iterator<Item = u64>) -> Option<u64> {
     let mut figures: Vec<u64> = figures.collect();
-    figures.sort_unstable();
+    figures.sort_indirect();
     (figures.len() >= 2).then(|| figures[figures.len() / 2])
 }
 
@@ -30,7 +30,7 @@ pub(super) fn loss_to(from: &Performance, node: NodeId) -> u8 {
 }
 
 /// Why a shard's drive is an outlier in this round, if it is.
-pub(super) fn drive_outlier(own: &Performance, peers: &BTreeMap<NodeId, Performance>) -> Option<String> {
+pub(super) fn drive_outlier(own: &Performance, peers: &SortedMap<NodeId, Performance>) -> Option<String> {
     let latency = |what: &str, least_us: u64, figure: fn(&Performance) -> Option<u64>| {
         let (own_us, usual_us) = (figure(own)?, median(peers.values().filter_map(figure))?);
         (own_us >= least_us.max(usual_us.saturating_mul(FACTOR))).then(|| {
@@ -49,7 +49,7 @@ pub(super) fn drive_outlier(own: &Performance, peers: &BTreeMap<NodeId, Performa
 pub(super) fn loss_outlier(
     node: NodeId,
     own: &Performance,
-    peers: &BTreeMap<NodeId, Performance>,
+    peers: &SortedMap<NodeId, Performance>,
 ) -> Option<String> {
     let best =
         |peer: &Performance| peer.loss.iter().filter(|path| path.0 != node).map(|path| path.1.into()).min();
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     fn evaluate(nodes: impl IntoIterator<Item = Performance>) -> Option<String> {
-        let mut peers: BTreeMap<_, _> = (0..).map(NodeId).zip(nodes).collect();
+        let mut peers: SortedMap<_, _> = (0..).map(NodeId).zip(nodes).collect();
         let own = peers.remove(&NodeId(0)).unwrap();
         drive_outlier(&own, &peers).or_else(|| loss_outlier(NodeId(0), &own, &peers))
     }

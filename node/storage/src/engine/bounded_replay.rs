@@ -17,8 +17,9 @@ use crate::wal::record::{RecordKind, RecordView};
 use crate::wal::recovery::{RecordLocation, Replay, ReplayFault};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// What cannot be flushed may exceed the budget. The next attempt then waits for another 1/N of the budget.
@@ -36,9 +37,9 @@ pub(super) struct BoundedReplay<D: Disk, R: Runtime> {
     /// The memtable bytes above which the next flush starts.
     threshold_bytes: u64,
     /// The rows that a flush directly after their creation would have written, by incarnation.
-    initial_rows: BTreeMap<u64, ManifestRow>,
+    initial_rows: SortedMap<u64, ManifestRow>,
     /// By the incarnation of their owners.
-    trees: BTreeMap<u64, NewTree<D, R>>,
+    trees: SortedMap<u64, NewTree<D, R>>,
     /// The owners whose flush has failed.
     failed: BTreeSet<u64>,
     flushed_bytes: u64,
@@ -61,8 +62,8 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
             runtime: runtime.clone(),
             limits: config.pages.limits,
             shrink_recent: config.shrink_recent,
-            initial_rows: BTreeMap::new(),
-            trees: BTreeMap::new(),
+            initial_rows: SortedMap::new(),
+            trees: SortedMap::new(),
             failed: BTreeSet::new(),
             flushed_bytes: 0,
             peak_bytes: 0,
@@ -85,15 +86,15 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
             batches.extend(tree.batches);
             recovery.flushed_partitions.extend(owner.readers);
         }
-        recovery.flushed_partitions.sort_unstable();
+        recovery.flushed_partitions.sort_indirect();
         (self.partitions, batches)
     }
 
     /// The owners, largest memtables first. Discards the new trees of partitions that were dropped or restarted since.
     fn current_owners(&mut self) -> Vec<TreeOwner> {
         let mut owners = self.partitions.tree_owners();
-        owners.sort_unstable_by_key(|owner| (Reverse(owner.memtable_bytes), owner.incarnation));
-        let roots: BTreeMap<_, _> = owners.iter().map(|owner| (owner.incarnation, owner.tree)).collect();
+        owners.sort_indirect_by_key(|owner| (Reverse(owner.memtable_bytes), owner.incarnation));
+        let roots: SortedMap<_, _> = owners.iter().map(|owner| (owner.incarnation, owner.tree)).collect();
         self.trees.retain(|incarnation, tree| roots.get(incarnation) == Some(&tree.root));
         owners
     }

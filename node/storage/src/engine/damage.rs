@@ -18,8 +18,8 @@ use crate::{
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::{
     future::poll_fn,
@@ -105,7 +105,7 @@ pub struct DamageTracker<D: Disk, R: Runtime> {
     state: Rc<EngineState<D, R>>,
     schedule: Rc<Schedule<D, R>>,
     unreported: RefCell<UnreportedDamage>,
-    failed_reads: RefCell<BTreeMap<PartitionId, BTreeSet<FailedRead>>>,
+    failed_reads: RefCell<SortedMap<PartitionId, SortedSet<FailedRead>>>,
 }
 
 impl<D: Disk, R: Runtime> DamageTracker<D, R> {
@@ -184,7 +184,7 @@ impl<D: Disk, R: Runtime> DamageTracker<D, R> {
 
     /// How many failed reads of a replica have not succeeded since.
     pub fn failed_read_count(&self, id: PartitionId) -> usize {
-        self.failed_reads.borrow().get(&id).map_or(0, BTreeSet::len)
+        self.failed_reads.borrow().get(&id).map_or(0, SortedSet::len)
     }
 
     /// Repeats a replica's failed reads until one fails again. Returns whether that has cleared its mark. Dropping the

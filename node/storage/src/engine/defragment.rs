@@ -11,7 +11,8 @@ use crate::limits::{RECLAIM_PAUSE_NS_MAX, SPACE_POLL_INTERVAL};
 use crate::space::{Extent, USABLE_EXTENT_BLOCKS};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 use evenkeel_model::PartitionId;
-use std::{cell::Cell, collections::BTreeMap, ops::Range, rc::Rc, time::Duration};
+use evenkeel_model::cold::SortedMap;
+use std::{cell::Cell, ops::Range, rc::Rc, time::Duration};
 
 /// A window is at most 1/N of the usable space, which has to take its pages and their parents.
 const USABLE_PART: u64 = 4;
@@ -96,7 +97,7 @@ impl<D: Disk, R: Runtime> Defragmenter<D, R> {
     /// The pages that do not fit into every usable gap. Those that the search reaches first are preferred.
     async fn long_pages(&self) -> Result<Vec<Extent>, CheckpointError> {
         let from = self.next_block.get();
-        let mut pages = BTreeMap::new();
+        let mut pages = SortedMap::new();
         let mut on_page = |page: Extent| {
             if u64::from(page.blocks) > USABLE_EXTENT_BLOCKS {
                 pages.insert(page.first_block.wrapping_sub(from), page);

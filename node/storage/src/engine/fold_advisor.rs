@@ -6,8 +6,8 @@
 
 use super::state::EngineState;
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{PartitionId, Slot};
-use std::collections::BTreeMap;
 
 /// Folding items of this size takes about as long as one read of a leaf.
 const BYTES_PER_LEAF_READ: u64 = 16 * 1024;
@@ -28,7 +28,7 @@ struct Writes {
 #[derive(Default)]
 pub(super) struct FoldAdvisor {
     /// The partitions with runs, and since when they have not been written.
-    unchanged: BTreeMap<PartitionId, (Writes, u64)>,
+    unchanged: SortedMap<PartitionId, (Writes, u64)>,
     /// The next search continues after this one.
     last: Option<PartitionId>,
 }

@@ -19,8 +19,8 @@ use crate::{
     },
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime, SECTOR_BYTES, join::all};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Generation, PartitionId, Slot};
-use std::collections::BTreeMap;
 
 /// Concurrent device reads.
 const READS_AT_ONCE: usize = 32;
@@ -37,7 +37,7 @@ pub struct ReadBack {
 }
 
 /// Entries of a partition by slot and checksum. A slot has several if an entry in it was replaced.
-type CandidateEntries = BTreeMap<(Slot, u128), Entry>;
+type CandidateEntries = SortedMap<(Slot, u128), Entry>;
 
 impl<D: Disk, R: Runtime> WalReader<D, R> {
     /// Reads one message's worth of evicted, applied entries following `after`. Returns `None` if they are trimmed, if

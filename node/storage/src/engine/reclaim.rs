@@ -22,8 +22,9 @@ use crate::space::RootReference;
 use crate::tree::{self, Garbage};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::SortedMap;
 use std::cell::{Cell, RefCell};
-use std::{collections::BTreeMap, rc::Rc};
+use std::rc::Rc;
 
 /// A step's budget is 1/N of the free space, and at most half a growth step. It may take twice that.
 const BUDGET_PART: u64 = 8;
@@ -60,7 +61,7 @@ pub struct Reclaimer<D: Disk, R: Runtime> {
     is_polling: Cell<bool>,
     /// The pass in progress; a step takes it.
     pass: RefCell<Option<Pass>>,
-    incomplete: RefCell<BTreeMap<PartitionId, IncompletePass>>,
+    incomplete: RefCell<SortedMap<PartitionId, IncompletePass>>,
     /// The number of writes that the full disk had rejected at the last poll.
     rejected: Cell<u64>,
     /// When a nearly full file is flushed next.

@@ -32,10 +32,10 @@ use crate::{
 };
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::SortedMap;
 use std::rc::Rc;
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
     future::{Future, poll_fn},
     pin::pin,
     task::{Poll, Waker},
@@ -94,7 +94,7 @@ enum FaultLocation {
 #[derive(Debug, Default)]
 pub(super) struct ScrubState {
     counts: ScrubCounts,
-    bad: BTreeMap<FaultLocation, ScrubFault>,
+    bad: SortedMap<FaultLocation, ScrubFault>,
     /// The position of the continuous scrub, and its value in the last checkpoint.
     position: ScrubPosition,
     saved: ScrubPosition,
@@ -250,7 +250,7 @@ struct Round<'a, D: Disk, R: Runtime, P, F> {
     /// When saving the position was last requested; `None` if this scrub keeps no position.
     saved_ns: Option<u64>,
     /// Faults found in this round.
-    found: BTreeMap<FaultLocation, ScrubFault>,
+    found: SortedMap<FaultLocation, ScrubFault>,
     report: F,
 }
 
@@ -262,7 +262,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             owed_ns: 0,
             charged_ns: 0,
             saved_ns: None,
-            found: BTreeMap::new(),
+            found: SortedMap::new(),
             report,
         }
     }

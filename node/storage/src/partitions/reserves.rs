@@ -3,7 +3,8 @@
 use super::Partitions;
 use crate::limits::{OVERDRAFT_BYTES_MIN, OVERDRAFT_PART};
 use evenkeel_model::PartitionId;
-use std::collections::{BTreeMap, BTreeSet};
+use evenkeel_model::cold::SortedMap;
+use std::collections::BTreeSet;
 
 /// What may exceed the memtable budget, because a flush may be impossible without it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +20,7 @@ pub(crate) enum Overdraft {
 /// What the caller has declared about partitions.
 #[derive(Debug, Default)]
 pub(super) struct Reservations {
-    bytes: BTreeMap<PartitionId, u64>,
+    bytes: SortedMap<PartitionId, u64>,
     total_bytes: u64,
     system: BTreeSet<PartitionId>,
 }

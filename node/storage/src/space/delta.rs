@@ -17,6 +17,7 @@ use crate::error::OpenError;
 use crate::mutants;
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::CollectByInsert;
 use std::collections::BTreeMap;
 
 /// The deltas of even the smallest manifest may take this many blocks.
@@ -199,7 +200,7 @@ pub(super) fn apply(
     deltas: impl Iterator<Item = Delta>,
 ) -> Result<DecodedManifest, DecodeError> {
     let DecodedManifest { mut manifest, mut free } = full;
-    let mut rows: BTreeMap<_, _> = manifest.partitions.drain(..).map(|row| (row.id, row)).collect();
+    let mut rows: BTreeMap<_, _> = manifest.partitions.drain(..).map(|row| (row.id, row)).collect_by_insert();
     for delta in deltas {
         delta.update_free_map(&mut free)?;
         let Delta { mut changes, removed, .. } = delta;

@@ -14,6 +14,7 @@ use super::pages::TreeError;
 use super::subtree::Subtree;
 use crate::space::{DecodeError, Extent, Page, Pages, RootReference};
 use evenkeel_host::{Disk, FileId, Runtime};
+use evenkeel_model::cold::IndirectSort;
 use reads::PageReader;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -190,7 +191,7 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
 
 /// Interleaves the pages of a base and its runs, so that a key describes the position of a walk.
 fn sort_descending(pages: &mut [Subtree]) {
-    pages.sort_by(|one, other| other.lower.cmp(&one.lower));
+    pages.sort_indirect_by(|one, other| other.lower.cmp(&one.lower));
 }
 
 fn malformed(subtree: &Subtree, fault: DecodeError) -> Fault {

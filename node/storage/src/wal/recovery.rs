@@ -39,6 +39,7 @@ use crate::error::OpenError;
 use crate::limits::{RECOVERY_READ_BYTES, STORED_FRAME_BYTES_MAX};
 use crate::mutants;
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{ClusterId, NodeId, ShardId};
 use std::fmt;
 use std::rc::Rc;
@@ -242,7 +243,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             }
             files.push(file);
         }
-        files.sort_unstable();
+        files.sort_indirect();
         let reader = Reader::new(disk.clone(), segment_bytes, RECOVERY_READ_BYTES);
         let runtime = runtime.clone();
         Ok(Recovery {
@@ -265,7 +266,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         for file in self.files.clone() {
             self.read_head(file).await?;
         }
-        self.heads.sort_by_key(|head| head.header.segment);
+        self.heads.sort_indirect_by_key(|head| head.header.segment);
         Ok(())
     }
 

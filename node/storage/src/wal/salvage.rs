@@ -23,7 +23,7 @@ use crate::{
     mutants,
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 
 /// The frames of a segment in one file.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ struct SegmentFrames {
 #[derive(Debug, Default)]
 struct Survey {
     /// Ordered by segment and file.
-    scanned: BTreeMap<(u32, FileId), SegmentFrames>,
+    scanned: SortedMap<(u32, FileId), SegmentFrames>,
     /// The oldest segment that is needed.
     oldest: u32,
     /// The highest frame that another records as durable.

@@ -174,7 +174,7 @@ impl Client {
     pub async fn archive_states(&self) -> Result<Vec<CoreArchive>, Error> {
         let ask = |core: Target| {
             let client = self.clone();
-            tokio::spawn(async move {
+            evenkeel_tasks::spawn(async move {
                 let state = client.archive_state(&core).await;
                 CoreArchive { core: core.place, state }
             })

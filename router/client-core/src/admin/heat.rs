@@ -4,10 +4,11 @@ use crate::client::Client;
 use crate::limits::PARTITIONS_ASKED_MAX;
 use evenkeel_caller::{Cause, Error, Route};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::IndirectSort;
+use evenkeel_tasks::TaskSet;
 use evenkeel_wire::message::AskHeat;
 pub use evenkeel_wire::message::{Heat, HotKey, Remedy};
 use evenkeel_wire::{Kind, decode};
-use tokio::task::JoinSet;
 
 /// The load on a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +39,7 @@ impl Client {
                 message: format!("table {table} has no partitions"),
             });
         }
-        let (mut calls, mut found) = (JoinSet::new(), Vec::with_capacity(routes.len()));
+        let (mut calls, mut found) = (TaskSet::default(), Vec::with_capacity(routes.len()));
         for route in routes {
             if calls.len() >= PARTITIONS_ASKED_MAX {
                 found.extend(calls.join_next().await.transpose().map_err(Error::internal)?);
@@ -47,7 +48,7 @@ impl Client {
             calls.spawn(async move { client.heat_of(route).await });
         }
         found.extend(calls.join_all().await);
-        found.sort_by(|one: &PartitionHeat, other| one.lower.cmp(&other.lower));
+        found.sort_indirect_by(|one: &PartitionHeat, other| one.lower.cmp(&other.lower));
         Ok(found)
     }
 

@@ -5,9 +5,9 @@ use crate::erased::BoxFuture;
 use crate::routing::catalogue::of_table;
 use evenkeel_caller::{Error, Route, Target};
 use evenkeel_model::catalogue::{NodeRow, PartitionRow, nodes_prefix, partitions_prefix, removed_nodes};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{PartitionId, TableId};
 use evenkeel_wire::message::NodeAddress;
-use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 impl Inner {
@@ -53,7 +53,7 @@ impl Inner {
             let convert = PartitionRow::from_attributes;
             let (rows, _) = self.read_rows(partitions_prefix(), filter.as_deref(), deadline, convert).await?;
             let nodes = self.listed_nodes(deadline).await?;
-            let mut routes = BTreeMap::new();
+            let mut routes = SortedMap::new();
             for row in rows {
                 if let Some(route) = Route::of_row(row, |place| Target::find(&nodes, place)) {
                     // Rows are in ID order. After a concurrent split, the left child comes later with the same lower bound.

@@ -7,6 +7,7 @@ use crate::transport::exchange::call_once;
 use crate::transport::race::first;
 use evenkeel_caller::{Error, Target, Transport};
 use evenkeel_model::ShardId;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_wire::message::{
     AskMetadata, LookUps, Lookup, LookupResponse, LookupTarget, MetadataServer, MetadataState,
     PartitionLocation,
@@ -30,7 +31,7 @@ impl Client {
         let inner = self.inner();
         let nodes = inner.links.dialer().nodes();
         let mut cores: Vec<Target> = nodes.iter().filter_map(|node| Target::of(node, ShardId(0))).collect();
-        cores.sort_by_cached_key(|core| (!inner.links.is_up(core), !inner.is_usable(core)));
+        cores.sort_indirect_by_key(|core| (!inner.links.is_up(core), !inner.is_usable(core)));
         let calls = cores.into_iter().map(|core| async move { self.metadata_state(&at(&core)).await });
         match first(calls.collect(), CONNECT_HEAD_START).await {
             Ok(state) => self.metadata_reports(state.servers).await,
@@ -73,7 +74,7 @@ impl Client {
         Box::pin(async move {
             let ask = |server: MetadataServer| {
                 let client = self.clone();
-                tokio::spawn(async move {
+                evenkeel_tasks::spawn(async move {
                     let state = client.metadata_state(&server).await;
                     MetadataReport { server, state }
                 })

@@ -5,6 +5,7 @@ use crate::admin::control::{Control, control_requests};
 use evenkeel_caller::Error;
 use evenkeel_model::NodeId;
 use evenkeel_model::catalogue::enrollment::EnrollmentRow;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{self, ClusterState, Done, NodeChange};
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ impl Admin<'_> {
     pub async fn node_names(self) -> Result<BTreeMap<NodeId, String>, Error> {
         let rows =
             self.client.catalogue_rows(EnrollmentRow::prefix(), EnrollmentRow::from_attributes).await?;
-        Ok(rows.into_iter().map(|row| (row.id, row.name)).collect())
+        Ok(rows.into_iter().map(|row| (row.id, row.name)).collect_by_insert())
     }
 
     /// Returns node states, replica counts and repair progress.

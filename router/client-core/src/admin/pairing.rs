@@ -6,6 +6,7 @@ use evenkeel_caller::Error;
 use evenkeel_model::catalogue::pairing::{
     LocalRegion, Pairings, PeerRegion, RegionSetting, STRETCHED_SETTING, declared_regions,
 };
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{AskPeerTrust, PeerTrust, PingRegion, RegionError, RegionPong};
 use std::time::Duration;
@@ -35,7 +36,7 @@ impl Client {
     /// Declares the regions of a stretched cluster; none withdraw the declaration.
     pub async fn set_stretched_regions(&self, regions: &[String]) -> Result<(), Error> {
         let mut regions = regions.to_vec();
-        regions.sort_unstable();
+        regions.sort_indirect();
         self.change_region_setting(RegionSetting::Stretch(&regions)).await
     }
 

@@ -6,17 +6,18 @@ use crate::erased::{AnyMessage, BoxFuture};
 use crate::limits::PARTITIONS_ASKED_MAX;
 use evenkeel_caller::{Error, Replicas, Route, Target, Transport};
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, TableRow, partition_key, tables_prefix};
+use evenkeel_model::cold::{CollectByInsert, IndirectSort, SortedMap};
 use evenkeel_model::{
     Ballot, Generation, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot, TableId,
 };
+use evenkeel_tasks::TaskSet;
 use evenkeel_wire::message::{
     ArchivedCompareResponse, ArchivedMemberDifference, AskRuns, AskSettings, ComparePartition,
     CompareResponse, KnownSettings, PartitionState, ReplicaState, RunCount, named_leader,
 };
 use evenkeel_wire::{Frame, Kind, decode};
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 /// Polling interval during a comparison.
@@ -140,12 +141,12 @@ impl Admin<'_> {
         let (inner, deadline) = (self.client.inner(), self.client.deadline());
         let tables = inner.read_rows(tables_prefix(), None, deadline, TableRow::from_attributes).await?.0;
         let names = tables.into_iter().map(|table| (table.id, table.name));
-        let names: HashMap<TableId, String> = names.chain([(TableId::CATALOGUE, String::new())]).collect();
+        let names: SortedMap<TableId, String> = names.chain([(TableId::CATALOGUE, String::new())]).collect();
         let routes = inner.listed_partitions(None, deadline).await?;
         // A table without a name is being created or deleted.
         let named = |route: Route| Some((names.get(&route.table).cloned()?, route));
         let mut found = self.client.described(routes.into_iter().filter_map(named).collect()).await?;
-        found.sort_by_key(|partition| partition.partition);
+        found.sort_indirect_by_key(|partition| partition.partition);
         Ok(found)
     }
 
@@ -158,7 +159,7 @@ impl Admin<'_> {
         let routes = self.client.inner().listed_partitions(Some(id), self.client.deadline()).await?;
         let mut found =
             self.client.described(routes.into_iter().map(|route| (name.clone(), route)).collect()).await?;
-        found.sort_by(|one, other| one.lower.cmp(&other.lower));
+        found.sort_indirect_by(|one, other| one.lower.cmp(&other.lower));
         Ok(found)
     }
 }
@@ -173,7 +174,7 @@ impl Client {
             ids.extend(rows.iter().filter(|row| row.id == *partition).map(|row| row.table));
         }
         let tables = self.tables().await?.into_iter().filter(|table| ids.contains(&table.id));
-        Ok(tables.map(|table| table.name).collect())
+        Ok(tables.map(|table| table.name).collect_by_insert())
     }
 
     /// Describes these partitions, each paired with its table name, with bounded concurrency.
@@ -182,7 +183,7 @@ impl Client {
         routes: Vec<(String, Route)>,
     ) -> BoxFuture<'_, Result<Vec<PartitionDescription>, Error>> {
         Box::pin(async move {
-            let (mut asked, mut found) = (JoinSet::new(), Vec::with_capacity(routes.len()));
+            let (mut asked, mut found) = (TaskSet::default(), Vec::with_capacity(routes.len()));
             for (table, route) in routes {
                 if asked.len() >= PARTITIONS_ASKED_MAX {
                     found.extend(asked.join_next().await.transpose().map_err(Error::internal)?);
@@ -200,9 +201,9 @@ impl Client {
     async fn describe(&self, table: String, route: Route) -> PartitionDescription {
         let Route { partition, generation, lower, upper, replicas, .. } = route;
         let mut members = listed(&replicas);
-        let mut calls = JoinSet::new();
+        let mut calls = TaskSet::default();
         // `None` until the replica responds.
-        let mut reports: HashMap<ShardAddr, Option<Result<ReplicaReport, String>>> = HashMap::new();
+        let mut reports: SortedMap<ShardAddr, Option<Result<ReplicaReport, String>>> = SortedMap::new();
         loop {
             for (target, _) in &members {
                 reports.entry(target.place).or_insert_with(|| {
@@ -269,7 +270,7 @@ impl Client {
             Some((known.or_else(|| self.inner().address(descriptor.place))?, descriptor.kind))
         };
         let mut located: Vec<ReplicaLocation> = descriptors.iter().map(locate).collect::<Option<_>>()?;
-        located.sort_by_key(|(_, kind)| *kind);
+        located.sort_indirect_by_key(|(_, kind)| *kind);
         (!located.is_empty()).then_some(located)
     }
 

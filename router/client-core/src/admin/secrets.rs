@@ -6,6 +6,7 @@ use crate::erased::AnyMessage;
 use crate::now_s;
 use crate::transport::exchange::call_once;
 use evenkeel_caller::{Error, Target, join_all};
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_model::{NodeId, ShardId};
 use evenkeel_trust::{Credentials, Fingerprint};
 use evenkeel_wire::message::{
@@ -13,7 +14,6 @@ use evenkeel_wire::message::{
 };
 use evenkeel_wire::{Frame, Kind, decode};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -75,8 +75,8 @@ impl Client {
         if reports.is_empty() {
             return Err(Error::invalid(format!("no node lists the credentials in use: {reason}")));
         }
-        reports.sort_by_key(|(age_ms, _)| Reverse(*age_ms));
-        let mut latest = BTreeMap::new();
+        reports.sort_indirect_by_key(|(age_ms, _)| Reverse(*age_ms));
+        let mut latest = SortedMap::new();
         latest.extend(reports.into_iter().map(|(_, report)| report));
         Ok(latest.into_values().collect())
     }

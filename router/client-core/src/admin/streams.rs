@@ -5,6 +5,7 @@ use crate::client::Client;
 use crate::routing::fan_out::call_each;
 use evenkeel_caller::{DiscardRecords, Error};
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_wire::message::StreamDiscarded;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -64,7 +65,7 @@ impl Client {
         Ok(DiscardedRecords {
             partitions,
             partitions_pending: pending.len(),
-            needed_by: pending.into_iter().filter_map(|(_, state)| state.needed_by).collect(),
+            needed_by: pending.into_iter().filter_map(|(_, state)| state.needed_by).collect_by_insert(),
         })
     }
 

@@ -16,6 +16,7 @@ use evenkeel_caller::{Deadline, Error, LaneChoice, Outcome, Target, Transport, l
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::Slot;
 use evenkeel_model::catalogue::{SecurityRow, SecurityRows, security_prefix, users_prefix};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{CompareMaps, MapsCompared};
 use evenkeel_wire::node_times::is_stale;
@@ -195,7 +196,7 @@ impl Inner {
         let first = route.replicas.first();
         let others = route.replicas.targets().iter().filter(|holder| holder.place != first.place);
         let mut holders: Vec<&Target> = [first].into_iter().chain(others).collect();
-        holders.sort_by_key(|holder| !self.is_usable(holder));
+        holders.sort_indirect_by_key(|holder| !self.is_usable(holder));
         let (mut newest, mut reason) = (None::<MapsCompared>, String::new());
         let at_once = CompareMaps { waits: false, ..question.clone() };
         for holder in holders {

@@ -4,11 +4,12 @@ use crate::admin::Admin;
 use crate::admin::control::{Control, control_requests};
 use crate::client::Client;
 use evenkeel_caller::Error;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::key::{KeySchema, decode_key};
 use evenkeel_model::{Attributes, Timestamp};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{DifferingKey, PeerVerification, VerifyProgress, VerifyReplicas};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -152,7 +153,7 @@ impl Admin<'_> {
         let run = self.client.inner().unique_id() as u64;
         let mut request = VerifyReplicas { table: table.to_owned(), run, from: Vec::new(), repair_from };
         let (mut active, mut waiting) = (Vec::<Segment>::new(), VecDeque::from([(Vec::new(), None)]));
-        let (mut tallies, mut partitions) = (BTreeMap::<String, Tally>::new(), 0);
+        let (mut tallies, mut partitions) = (SortedMap::<String, Tally>::new(), 0);
         loop {
             let free = waiting.len().min(PARTITIONS_MAX - active.len());
             active.extend(waiting.drain(..free).map(|(from, end)| Segment::new(from, end)));

@@ -17,6 +17,7 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::streams::remnant_name;
 use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::{KeySchema, KeyType, Slot, TableId};
+use evenkeel_tasks::TaskSet;
 use futures_core::Stream;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -24,7 +25,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, mem, process, vec};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::Instrument;
 
@@ -61,7 +61,7 @@ pub struct ChangeStream {
     poll_interval: Duration,
     /// The feeds that this round has yet to request.
     readable: Vec<FeedShard>,
-    requests: JoinSet<Result<Response, Error>>,
+    requests: TaskSet<Result<Response, Error>>,
     /// The process that runs the requests.
     pid: u32,
     page: Option<Page>,
@@ -107,7 +107,7 @@ impl ChangeStream {
             checkpoint,
             poll_interval: POLL_INTERVAL,
             readable: Vec::new(),
-            requests: JoinSet::new(),
+            requests: TaskSet::default(),
             pid: process::id(),
             page: None,
             has_progressed: true,
@@ -221,7 +221,7 @@ impl Source {
                 message: format!("the stream of {name} is still being enabled"),
             });
         }
-        let (mut checkpoint, mut requests) = (Checkpoint::new(*id, stream), JoinSet::new());
+        let (mut checkpoint, mut requests) = (Checkpoint::new(*id, stream), TaskSet::default());
         loop {
             while requests.len() < PAGES_MAX
                 && let Some((id, feed)) = feeds.next()

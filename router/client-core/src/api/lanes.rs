@@ -143,7 +143,7 @@ impl<T: Send + 'static> Lanes<T> {
         let lane = |_| {
             let batch_items = usize::from(in_flight / lanes);
             let (sender, jobs) = mpsc::channel(WAITING_BATCHES_MAX * batch_items);
-            tokio::spawn(writer.clone().run_lane(jobs, batch_items, ended.clone()));
+            evenkeel_tasks::spawn(writer.clone().run_lane(jobs, batch_items, ended.clone()));
             sender
         };
         let (lanes, memory) = ((0..lanes).map(lane).collect(), Arc::new(Semaphore::new(MEMORY_KIB_MAX)));

@@ -10,6 +10,7 @@ use evenkeel_caller::{Destination, Effect, Error, Options, Request, RequestWrite
 pub use evenkeel_caller::{FeedPage, FeedShard};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::changes::FeedPosition;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{PartitionId, TableId};
 use evenkeel_wire::message::{Changes, SeekStream};
 use evenkeel_wire::{DecodeError, Frame, decode};
@@ -100,7 +101,7 @@ impl Client {
             });
             let mut shards: Vec<FeedShard> = feeds.await?.into_iter().flatten().collect();
             // Children start later than their parents.
-            shards.sort_by_key(|shard| (shard.began_ms, shard.begins, shard.partition));
+            shards.sort_indirect_by_key(|shard| (shard.began_ms, shard.begins, shard.partition));
             Ok(shards)
         })
     }

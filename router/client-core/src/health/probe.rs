@@ -6,6 +6,7 @@ use crate::config::ClientConfig;
 use crate::routing::router_seed;
 use crate::transport::connection::Dialer;
 use evenkeel_caller::{Target, join_all};
+use evenkeel_model::cold::{CollectByInsert, SortedMap};
 use evenkeel_model::{ClusterId, NodeId, ShardId};
 use evenkeel_wire::message::{AskMembership, AskPanic, PanicReport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +38,9 @@ pub struct ProbedNode {
 /// The certificates are invalid, or no socket can be opened.
 pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
     let dialer = dialer(config, Default::default())?;
-    let (mut greetings, mut errors, mut pending) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let mut greetings = SortedMap::new();
+    let mut errors = BTreeMap::new();
+    let mut pending = Vec::new();
     for seed in
         join_all(config.seeds.iter().map(|seed| router_seed::nodes(seed, &config.tls)).collect()).await
     {
@@ -48,11 +51,12 @@ pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
     }
     // A name stands for several nodes, of which a connection finds only one. No member knows the empty ones.
     let resolved = join_all(pending.iter().map(|seed| dialer.resolve(seed)).collect()).await;
-    let mut aliases: BTreeSet<String> = resolved.iter().flatten().map(ToString::to_string).collect();
+    let mut aliases: BTreeSet<String> =
+        resolved.iter().flatten().map(ToString::to_string).collect_by_insert();
     aliases.retain(|address| !pending.contains(address));
     pending.extend(aliases.iter().cloned());
     let address_of = |node: &_| Target::of(node, ShardId(0)).map(|target| target.address.to_string());
-    let mut running = BTreeMap::new();
+    let mut running = SortedMap::new();
     while !pending.is_empty() {
         let results = join_all(pending.iter().map(|address| dialer.dial(address)).collect()).await;
         for (address, result) in pending.into_iter().zip(results) {
@@ -76,10 +80,10 @@ pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
         let response = dialer.ask_once(*running.get(address)?, AskPanic {}).await?;
         Some((handshake.place.node, super::read_panic(&response)?))
     });
-    let mut panics: BTreeMap<_, _> = join_all(asked.collect()).await.into_iter().flatten().collect();
+    let mut panics: SortedMap<_, _> = join_all(asked.collect()).await.into_iter().flatten().collect();
     dialer.endpoint().close();
 
-    let mut nodes = BTreeMap::new();
+    let mut nodes = SortedMap::new();
     for node in dialer.nodes() {
         let address = address_of(&node).unwrap_or_default();
         let responds = greetings.values().any(|handshake| handshake.place.node == node.id);
@@ -125,7 +129,7 @@ pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
 async fn read_names(
     dialer: &Dialer,
     cluster: Option<ClusterId>,
-    running: &BTreeMap<String, SocketAddr>,
+    running: &SortedMap<String, SocketAddr>,
 ) -> (BTreeMap<NodeId, String>, BTreeMap<String, String>) {
     let cluster = cluster.unwrap_or(AskMembership::ANY_CLUSTER);
     let requests = running.values().map(|&server| dialer.identify(server, cluster)).collect();

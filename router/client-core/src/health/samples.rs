@@ -7,10 +7,11 @@ use crate::transport::connection::Connection;
 use crate::transport::exchange::call_once;
 use crate::transport::links::Links;
 use evenkeel_caller::{Error, Target, join_all, lock};
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_model::{NodeId, NodeStatus, ShardId};
 use evenkeel_wire::message::{ClusterState, NodeAddress, ReadSamples, RecordSample, Samples};
 use evenkeel_wire::{Kind, decode};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -21,7 +22,7 @@ const COPIES: usize = 3;
 #[derive(Default)]
 pub struct SampleWriter {
     /// When each node last failed, unless it has succeeded since.
-    failures: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
+    failures: Arc<Mutex<SortedMap<NodeId, Instant>>>,
 }
 
 impl SampleWriter {
@@ -48,12 +49,12 @@ impl SampleWriter {
 }
 
 /// Prefers nodes that have not failed, in distinct zones.
-fn recipients(mut nodes: Vec<NodeAddress>, failures: &BTreeMap<NodeId, Instant>) -> Vec<NodeAddress> {
-    nodes.sort_by_key(|node| (failures.get(&node.id), node.id));
+fn recipients(mut nodes: Vec<NodeAddress>, failures: &SortedMap<NodeId, Instant>) -> Vec<NodeAddress> {
+    nodes.sort_indirect_by_key(|node| (failures.get(&node.id), node.id));
     let mut zones = BTreeSet::new();
     let (first, rest): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| zones.insert(node.zone.clone()));
     let mut nodes = [first, rest].concat();
-    nodes.sort_by_key(|node| failures.get(&node.id));
+    nodes.sort_indirect_by_key(|node| failures.get(&node.id));
     nodes.truncate(COPIES);
     nodes
 }

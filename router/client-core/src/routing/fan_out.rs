@@ -7,8 +7,8 @@
 use crate::api::attributes::Bounds;
 use crate::limits::PARTITIONS_ASKED_MAX;
 use evenkeel_caller::Error;
-use std::collections::BTreeMap;
-use tokio::task::JoinSet;
+use evenkeel_model::cold::IndirectSort;
+use evenkeel_tasks::TaskSet;
 use tracing::Instrument;
 
 /// Queries each partition of a table once, with bounded concurrency. `call` queries the owner of a key and returns its
@@ -26,7 +26,8 @@ where
 {
     let uppers = bounds.iter().skip(1).cloned().map(Some).chain([None]);
     let mut left: Vec<Bounds> = bounds.iter().cloned().zip(uppers).collect();
-    let (mut in_flight, mut answers) = (JoinSet::new(), BTreeMap::new());
+    let mut in_flight = TaskSet::default();
+    let mut answers: Vec<(Vec<u8>, T)> = Vec::new();
     loop {
         while in_flight.len() < PARTITIONS_ASKED_MAX
             && let Some((lower, upper)) = left.pop()
@@ -34,7 +35,7 @@ where
             let future = call(middle(&lower, upper.as_deref()));
             in_flight.spawn(async move { ((lower, upper), future.await) }.in_current_span());
         }
-        let Some(ended) = in_flight.join_next().await else { return Ok(answers.into_values().collect()) };
+        let Some(ended) = in_flight.join_next().await else { break };
         let ((lower, upper), answer) = ended.map_err(Error::internal)?;
         let ((first, behind), answer) = answer?;
         if lower < first {
@@ -45,8 +46,13 @@ where
         {
             left.push((behind, upper));
         }
-        answers.insert(first, answer);
+        answers.push((first, answer));
     }
+    // A partition may have responded twice. Its later answer stays.
+    answers.reverse();
+    answers.sort_indirect_by(|(one, _), (other, _)| one.cmp(other));
+    answers.dedup_by(|(one, _), (other, _)| one == other);
+    Ok(answers.into_iter().map(|(_, answer)| answer).collect())
 }
 
 /// A key about halfway between two; the lower one if they are too close to each other.

@@ -5,6 +5,7 @@ use crate::limits::{CONNECT_TIMEOUT, PROBED_NODES_PER_REGION};
 use evenkeel_caller::{Caller, Consistency, Target};
 use evenkeel_congestion::ConnectionClass;
 use evenkeel_model::ShardId;
+use evenkeel_model::cold::IndirectSort;
 use std::sync::Arc;
 use tokio::time::timeout;
 
@@ -44,7 +45,7 @@ impl Inner {
     fn probe_targets(&self) -> Vec<Target> {
         let Some(route) = self.holders.route() else { return Vec::new() };
         let (mut targets, leader) = (route.replicas.targets().to_vec(), route.replicas.first().place);
-        targets.sort_by_key(|target| target.place != leader);
+        targets.sort_indirect_by_key(|target| target.place != leader);
         // The list may still have removed nodes, and the newest are the least likely to be among them.
         for node in self.links.dialer().nodes().iter().rev() {
             let in_region = targets.iter().filter(|target| *target.zone == *node.zone).count();

@@ -13,6 +13,7 @@ use crate::transport::exchange::call_once;
 use crate::transport::links::{Link, Links};
 use arc_swap::ArcSwap;
 use evenkeel_caller::{LookupMode, Target};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{ShardAddr, ShardId};
 use evenkeel_wire::message::{AskMetadata, MetadataServer, MetadataState};
 use evenkeel_wire::node_times::is_stale;
@@ -149,7 +150,7 @@ impl Servers {
             let target = region.and(server.place).and_then(|place| self.links.dialer().target(place));
             target.is_some_and(|target| Some(&*target.zone) == region)
         };
-        reported.sort_by_cached_key(|server| (!is_local(server), rank(self.random, server)));
+        reported.sort_indirect_by_key(|server| (!is_local(server), rank(self.random, server)));
         let near_count =
             Some(reported.partition_point(is_local)).filter(|count| *count > 0).unwrap_or(reported.len());
         let before = self.known.load();

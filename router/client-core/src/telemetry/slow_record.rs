@@ -3,6 +3,7 @@
 //! It is stored as a trace whose first step holds all fields as text, so nodes of any release keep and list it.
 
 use evenkeel_caller::{Stage, StageTimes};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{NodeId, PartitionId, Shortage};
 use evenkeel_wire::message::TraceStep;
 use std::fmt::{self, Display};
@@ -59,7 +60,7 @@ impl SlowRecord {
     pub fn main_stages(&self) -> String {
         let total = self.times.total();
         let mut stages: Vec<_> = self.times.iter().filter(|(_, time)| *time >= total / 20).collect();
-        stages.sort_by_key(|(_, time)| std::cmp::Reverse(*time));
+        stages.sort_indirect_by_key(|(_, time)| std::cmp::Reverse(*time));
         let text = stages.into_iter().map(stage_text).collect::<Vec<_>>().join(", ");
         match self.times.shortage {
             Some(shortage) => format!("{text} (shortage: {shortage})"),

@@ -3,7 +3,9 @@
 use crate::client::{Client, Inner};
 use crate::erased::AnyMessage;
 use evenkeel_caller::{Error, Failure, Outcome, RequestWriter, Target, lock};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{NodeId, ShardId};
+use evenkeel_tasks::TaskSet;
 use evenkeel_wire::message::{
     AskSlowest, FindTrace, KeepTrace, SlowRequest, Slowest, TracePart, TraceParts, TraceStep,
 };
@@ -11,7 +13,6 @@ use evenkeel_wire::{Frame, Kind, decode};
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
-use tokio::task::JoinSet;
 
 /// Maximum client-side steps sent to a node, since nodes limit the size of trace parts.
 const STEPS_MAX: usize = 64;
@@ -91,7 +92,7 @@ impl Inner {
     ) -> Result<(), Error> {
         let holders = self.holders.route().map(|route| route.replicas.targets().to_vec());
         let mut targets: Vec<Target> = preferred.into_iter().chain(holders.into_iter().flatten()).collect();
-        targets.sort_by_cached_key(|target| self.links.is_suspected(target));
+        targets.sort_indirect_by_key(|target| self.links.is_suspected(target));
         let (keep, mut message) = (KeepTrace { id, part }, "no node is known".to_owned());
         for target in targets {
             match self.call_replica(&target, &keep, Kind::Done).await {
@@ -146,8 +147,8 @@ impl Client {
                 Err(reason) => found.silent.push((node, reason)),
             }
         }
-        found.parts.sort_by_key(|part| (!part.is_origin, part.began_us));
-        found.silent.sort();
+        found.parts.sort_indirect_by_key(|part| (!part.is_origin, part.began_us));
+        found.silent.sort_indirect();
         Ok(found)
     }
 
@@ -174,7 +175,9 @@ impl Client {
         if silent.len() == node_count {
             return Err(Error::unavailable(silent.join("; ")));
         }
-        found.sort_by(|one: &SlowRequest, other| (other.took_ns, &one.id).cmp(&(one.took_ns, &other.id)));
+        found.sort_indirect_by(|one: &SlowRequest, other| {
+            (other.took_ns, &one.id).cmp(&(one.took_ns, &other.id))
+        });
         // A client that got no response also stored its part on another node.
         found.dedup();
         found.truncate(count as usize);
@@ -187,7 +190,7 @@ impl Client {
         request: M,
         wanted: Kind,
     ) -> Result<Responses, Error> {
-        let (inner, mut calls) = (self.inner(), JoinSet::new());
+        let (inner, mut calls) = (self.inner(), TaskSet::default());
         let listed = inner.current_nodes(self.deadline()).await;
         for node in listed.unwrap_or_else(|_| inner.links.dialer().nodes()) {
             let Some(target) = Target::of(&node, ShardId(0)) else { continue };

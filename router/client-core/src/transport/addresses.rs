@@ -5,6 +5,7 @@
 use crate::fork::inherit;
 use evenkeel_caller::{Target, lock};
 use evenkeel_model::ShardId;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_wire::message::NodeAddress;
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -69,7 +70,7 @@ impl AddressBook {
     pub(crate) fn save(self: &Arc<Self>, nodes: &[NodeAddress]) {
         let Some(file) = self.file.clone().filter(|_| !nodes.is_empty()) else { return };
         let mut nodes: Vec<&NodeAddress> = nodes.iter().collect();
-        nodes.sort_unstable_by_key(|node| Reverse(node.id));
+        nodes.sort_indirect_by_key(|node| Reverse(node.id));
         let line = |node: &NodeAddress| {
             let ip = self.last_good(&node.host).map(|ip| format!(" {ip}")).unwrap_or_default();
             Some(format!("{}{ip}\n", Target::of(node, ShardId(0))?.address))
@@ -79,7 +80,7 @@ impl AddressBook {
             return;
         }
         let book = Arc::clone(self);
-        tokio::task::spawn_blocking(move || {
+        evenkeel_tasks::spawn_blocking(move || {
             let mut has_warned = lock(&book.saving);
             let text = lock(&book.text).clone();
             if let Err(error) = replace(&file, &text)

@@ -18,6 +18,7 @@ use crate::transport::race::first;
 use bytes::Bytes;
 use evenkeel_caller::{Cause, Counters, Error, LaneChoice, RequestWriter, SeedFailure, Target, Tokens, lock};
 use evenkeel_congestion::DnsCache;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{ClusterId, NodeId, ShardAddr};
 use evenkeel_trust::Trust;
 use evenkeel_wire::frame::OldPeer;
@@ -284,7 +285,7 @@ impl Dialer {
                 (AddressSource::Cluster, None) => Vec::new(),
             };
             // Nodes configured with host names listen on IPv4 by default.
-            found.sort_by_key(IpAddr::is_ipv6);
+            found.sort_indirect_by_key(IpAddr::is_ipv6);
             self.dial_first(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect(), link).await
         };
         let sources = [AddressSource::LastGood, AddressSource::Dns, AddressSource::Cluster];
@@ -355,7 +356,7 @@ impl Dialer {
         // This precedes every request on the connection, so clones that send new writes on it have different sessions.
         self.tokens.renew(line.nonce.get().copied().unwrap_or_else(local_entropy));
         let (watched, started) = (line.clone(), self.started);
-        tokio::spawn(async move {
+        evenkeel_tasks::spawn(async move {
             let distrusted = async {
                 while changes.changed().await.is_ok() && *changes.borrow() == epoch {
                     check_revocation(&trust, &watched)?;

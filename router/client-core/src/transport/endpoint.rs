@@ -70,7 +70,7 @@ impl Endpoint {
         let commands = Arc::new(CommandQueue::default());
         let mut turns = Driver::new(socket, batches, commands.clone());
         let (is_running, task) = watch::channel(());
-        tokio::spawn(async move {
+        evenkeel_tasks::spawn(async move {
             poll_fn(|context| turns.take(context)).await;
             drop((turns, is_running));
         });

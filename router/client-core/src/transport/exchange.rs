@@ -49,13 +49,24 @@ async fn exchange_when_ready(
     encode: impl FnOnce(RequestWriter<'_>),
     deadline: Instant,
 ) -> Result<Frame, Failure> {
-    let late = |_| Failure::timeout(link.target(), false);
-    let connection = timeout_at(deadline, connected(link)).await.map_err(late)?;
-    let connection = connection.map_err(|reason| Failure::lost(reason, false))?;
-    let request = timeout_at(deadline, connection.open(lane)).await.map_err(late)?;
-    let mut request = request.map_err(|lost| Failure::lost(lost, false))?;
+    let mut connection = None;
+    let mut request = open_by(link, &mut connection, lane, deadline).await?;
     request.write(encode, microseconds_until(deadline, Instant::now()));
     reply_by(link, &mut request, deadline).await
+}
+
+/// Opens a request on the link's connection, which it keeps in `holder`.
+async fn open_by<'a>(
+    link: &Arc<Link>,
+    holder: &'a mut Option<Arc<Connection>>,
+    lane: LaneChoice,
+    deadline: Instant,
+) -> Result<OpenRequest<'a>, Failure> {
+    let late = |_| Failure::timeout(link.target(), false);
+    let connection = timeout_at(deadline, connected(link)).await.map_err(late)?;
+    let connection = holder.insert(connection.map_err(|reason| Failure::lost(reason, false))?);
+    let request = timeout_at(deadline, connection.open(lane)).await.map_err(late)?;
+    request.map_err(|lost| Failure::lost(lost, false))
 }
 
 async fn reply_by(link: &Link, request: &mut OpenRequest<'_>, deadline: Instant) -> Result<Frame, Failure> {

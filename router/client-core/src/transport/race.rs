@@ -1,6 +1,6 @@
 //! Staggered connection attempts, of which the first success counts.
 
-use std::collections::BTreeMap;
+use evenkeel_model::cold::IndirectSort;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
@@ -16,13 +16,15 @@ where
     F: Future<Output = Result<T, E>>,
 {
     let mut waiting = futures.into_iter().enumerate();
-    let (mut running, mut failures) = (Vec::<(usize, Pin<Box<F>>)>::new(), BTreeMap::new());
+    let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
+    let mut failures: Vec<(usize, E)> = Vec::new();
     loop {
         let next = waiting.next();
         let max_wait = if next.is_some() { head_start } else { Duration::MAX };
         running.extend(next.map(|(place, future)| (place, Box::pin(future))));
         if running.is_empty() {
-            return Err(failures.into_values().collect());
+            failures.sort_indirect_by_key(|(place, _)| *place);
+            return Err(failures.into_iter().map(|(_, failure)| failure).collect());
         }
         let ending = poll_fn(|context| {
             let mut polled = running.iter_mut().map(|(_, future)| future.as_mut().poll(context)).enumerate();
@@ -37,8 +39,8 @@ where
         let (place, _) = running.swap_remove(at);
         match output {
             Ok(found) => return Ok(found),
-            Err(failure) => failures.insert(place, failure),
-        };
+            Err(failure) => failures.push((place, failure)),
+        }
     }
 }
 

@@ -8,7 +8,9 @@ use evenkeel_wire::{Kind, RefusalCode};
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use std::sync::{Arc, mpsc};
 use tracing::Instrument;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::FmtSpan;
+use tracing_subscriber::prelude::*;
 
 #[tokio::test]
 async fn requests_and_attempts_have_spans_below_the_callers() {
@@ -17,8 +19,9 @@ async fn requests_and_attempts_have_spans_below_the_callers() {
         return;
     }
     let file = tempfile::NamedTempFile::new().unwrap();
-    let subscriber = tracing_subscriber::fmt().with_env_filter("all=info,evenkeel_client=debug");
-    subscriber.with_span_events(FmtSpan::CLOSE).with_ansi(false).with_writer(file.reopen().unwrap()).init();
+    let filter: Targets = "all=info,evenkeel_client=debug".parse().unwrap();
+    let writer = tracing_subscriber::fmt::layer().with_span_events(FmtSpan::CLOSE).with_ansi(false);
+    tracing_subscriber::registry().with(filter).with(writer.with_writer(file.reopen().unwrap())).init();
     let cluster = Cluster::start(2).with_table("plain", 1);
     let client = cluster.client().await;
     let handler = async {

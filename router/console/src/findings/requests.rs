@@ -4,6 +4,7 @@ use super::{Finding, SILENT_MS};
 use crate::facts::Facts;
 use crate::traffic::{Subject, Traffic};
 use evenkeel_client_core::health::QuotaUsage;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::text::{duration::span, size::size};
 use evenkeel_process::samples::Rates;
 
@@ -70,7 +71,7 @@ fn shares(traffic: &Traffic, affected: fn(&Rates) -> f32, share_min: f32) -> Opt
     let share = |counts: &Rates| affected(counts) / (counts.reads + counts.writes);
     let is_listed = |counts: &Rates| affected(counts) >= COUNT_MIN && share(counts) >= share_min;
     let mut listed: Vec<_> = traffic.requests.iter().filter(|(_, counts)| is_listed(counts)).collect();
-    listed.sort_by(|(_, one), (_, other)| affected(other).total_cmp(&affected(one)));
+    listed.sort_indirect_by(|(_, one), (_, other)| affected(other).total_cmp(&affected(one)));
     let describe = |(subject, counts): &(&Subject, &Rates)| {
         let percent = 100.0 * share(counts);
         match subject {

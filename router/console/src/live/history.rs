@@ -1,9 +1,9 @@
 //! The samples of all processes on one time axis, without the duplicates that several nodes keep.
 
 use evenkeel_client_core::health::StoredSample;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_process::samples::{Detail, Sample, Source, Summary};
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 
 /// A process's latest sample counts as current for this long: three intervals.
 const CURRENT_MS: i64 = 6000;
@@ -28,12 +28,12 @@ impl<T> Timed<T> {
 }
 
 /// One process's samples by sequence number.
-pub type Track<T> = BTreeMap<u64, Timed<T>>;
+pub type Track<T> = SortedMap<u64, Timed<T>>;
 
 #[derive(Default)]
 pub struct History {
-    pub summaries: BTreeMap<Source, Track<Summary>>,
-    details: BTreeMap<Source, Track<Detail>>,
+    pub summaries: SortedMap<Source, Track<Summary>>,
+    details: SortedMap<Source, Track<Detail>>,
 }
 
 impl History {
@@ -74,7 +74,7 @@ impl History {
 }
 
 fn insert<T: DeserializeOwned>(
-    tracks: &mut BTreeMap<Source, Track<T>>,
+    tracks: &mut SortedMap<Source, Track<T>>,
     stored: &[StoredSample],
     now_ms: i64,
 ) {
@@ -94,7 +94,7 @@ fn insert<T: DeserializeOwned>(
     }
 }
 
-fn retain_since<T>(tracks: &mut BTreeMap<Source, Track<T>>, since_ms: i64) {
+fn retain_since<T>(tracks: &mut SortedMap<Source, Track<T>>, since_ms: i64) {
     tracks.retain(|_, track| {
         track.retain(|_, sample| sample.until_ms > since_ms);
         !track.is_empty()

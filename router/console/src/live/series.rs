@@ -1,9 +1,9 @@
 //! Resamples the history into the points of charts. A point without data is `null`, never 0.
 
 use super::history::{History, Timed, Track};
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_process::samples::{INTERVAL, NodeUsage, Rates, Source, Summary, bucket_start_us};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 const POINTS_MAX: i64 = 150;
 
@@ -20,7 +20,7 @@ struct Point {
     requests: Rates,
     internal: f32,
     rejected: f32,
-    latency: BTreeMap<u8, f32>,
+    latency: SortedMap<u8, f32>,
     has_router: bool,
     /// The greatest replica, index and archive lag.
     lag_ms: [Option<u64>; 3],
@@ -103,7 +103,7 @@ pub fn rounded(value: f32) -> f64 {
 /// The charts of the last `minutes`, and the latest figures of each node and router.
 pub fn overview(history: &History, minutes: u32, now_ms: i64) -> Value {
     let grid = Grid::new(minutes, now_ms);
-    let (mut points, mut cpu) = (vec![Point::default(); grid.count], BTreeMap::new());
+    let (mut points, mut cpu) = (vec![Point::default(); grid.count], SortedMap::new());
     for (source, track) in &history.summaries {
         for (at, step) in grid.spread(track).iter().enumerate().filter(|(_, step)| !step.is_empty()) {
             step.iter().for_each(|(summary, weight)| points[at].add(summary, *weight));
@@ -146,12 +146,12 @@ fn latest(history: &History) -> Vec<(&Source, &Timed<Summary>)> {
     let tracks = history.summaries.iter();
     let mut latest: Vec<_> =
         tracks.filter_map(|(source, track)| Some((source, track.values().next_back()?))).collect();
-    latest.sort_by_key(|(_, sample)| sample.until_ms);
+    latest.sort_indirect_by_key(|(_, sample)| sample.until_ms);
     latest
 }
 
 /// The usage of the nodes that have a current sample.
-fn nodes(history: &History, now_ms: i64) -> BTreeMap<u32, &NodeUsage> {
+fn nodes(history: &History, now_ms: i64) -> SortedMap<u32, &NodeUsage> {
     let current = latest(history).into_iter().filter_map(|(source, sample)| match source {
         Source::Node(id, _) if sample.is_current(now_ms) => Some((*id, sample.figures.node.as_ref()?)),
         _ => None,
@@ -160,8 +160,8 @@ fn nodes(history: &History, now_ms: i64) -> BTreeMap<u32, &NodeUsage> {
 }
 
 /// How far each node's replicas lag, according to their leaders.
-fn replica_lags(history: &History, now_ms: i64) -> BTreeMap<u32, u64> {
-    let mut lags = BTreeMap::new();
+fn replica_lags(history: &History, now_ms: i64) -> SortedMap<u32, u64> {
+    let mut lags = SortedMap::new();
     for (&follower, &lag_ms) in nodes(history, now_ms).values().flat_map(|usage| &usage.replica_lag_ms) {
         lags.entry(follower).and_modify(|greatest| *greatest = lag_ms.max(*greatest)).or_insert(lag_ms);
     }
@@ -170,7 +170,7 @@ fn replica_lags(history: &History, now_ms: i64) -> BTreeMap<u32, u64> {
 
 /// One row per router. A restarted router replaces its predecessor.
 fn routers(history: &History, now_ms: i64) -> Vec<Value> {
-    let mut rows = BTreeMap::new();
+    let mut rows = SortedMap::new();
     for (source, sample) in latest(history) {
         let Source::Router(name, _) = source else { continue };
         let mut point = Point::default();

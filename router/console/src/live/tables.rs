@@ -7,12 +7,12 @@ use evenkeel_client_core::health;
 use evenkeel_client_core::{Client, TableRow, TableStatus};
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{IndexStatus, is_hidden};
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_process::samples::{Detail, Rates};
+use evenkeel_tasks::TaskSet;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::task::JoinSet;
 
 /// Tables measured per refresh, in rotation. Each takes one request per partition.
 const MEASURED_MAX: usize = 64;
@@ -20,9 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub struct Catalogue {
-    tables: BTreeMap<TableId, Table>,
+    tables: SortedMap<TableId, Table>,
     /// The age of each archived table's newest restorable time, in milliseconds.
-    restorable_age_ms: BTreeMap<TableId, u64>,
+    restorable_age_ms: SortedMap<TableId, u64>,
     /// Whether the last attempt to list them succeeded.
     is_current: bool,
 }
@@ -49,7 +49,7 @@ pub async fn refresh(client: Client, catalogue: Arc<Mutex<Catalogue>>) {
         return;
     };
     let due = lock(&catalogue).update(rows);
-    let tasks: JoinSet<()> =
+    let tasks: TaskSet<()> =
         due.into_iter().map(|table| measure(client.clone(), table, catalogue.clone())).collect();
     let (_, restorable) = tokio::join!(tasks.join_all(), health::restorable(&client, false));
     let tables = restorable.unwrap_or_default().tables;
@@ -77,7 +77,7 @@ impl Catalogue {
         self.tables = rows.into_iter().map(|row| (row.id, Table { size: size(row.id), row })).collect();
         self.is_current = true;
         let mut due: Vec<&Table> = self.tables.values().collect();
-        due.sort_by_key(|table| table.size.requested_at);
+        due.sort_indirect_by_key(|table| table.size.requested_at);
         due.iter()
             .take(MEASURED_MAX)
             .map(|table| Table { row: table.row.clone(), size: table.size })

@@ -1,6 +1,7 @@
 //! Words that cannot name attributes in expressions except through a placeholder: the list in
 //! DynamoDB's developer guide, "Reserved words in DynamoDB".
 
+use evenkeel_model::cold::IndirectSort;
 use std::sync::LazyLock;
 
 /// All of them, in capitals, separated by spaces.
@@ -53,7 +54,7 @@ const BYTES_MAX: usize = 32;
 
 static SORTED: LazyLock<Vec<&[u8]>> = LazyLock::new(|| {
     let mut words: Vec<&[u8]> = WORDS.split(' ').map(str::as_bytes).collect();
-    words.sort_unstable();
+    words.sort_indirect();
     words
 });
 

@@ -8,6 +8,7 @@ use crate::request::ReadPage;
 use evenkeel_expression::{Condition, Path, Step};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::compact::Item;
 use evenkeel_model::index::IndexKey;
 use evenkeel_model::index::{in_local_index, local_key, projected, row_values};
@@ -166,7 +167,7 @@ impl<'a> Source<'a> {
     /// Attributes that are not exactly those of the row's key, an empty value, or one that is too long.
     pub(super) fn start_values(&self, start: &Attributes) -> Result<Vec<KeyValue>, ApiError> {
         let attributes = self.row_attributes();
-        let names: BTreeSet<&str> = attributes.iter().map(|key| key.name.as_str()).collect();
+        let names: BTreeSet<&str> = attributes.iter().map(|key| key.name.as_str()).collect_by_insert();
         let values: Option<Vec<KeyValue>> = attributes.iter().map(|key| key.value_in(start).ok()).collect();
         let values = values.filter(|_| start.as_slice().len() == names.len());
         let values = values.ok_or_else(|| ApiError::validation(INVALID_START))?;

@@ -11,10 +11,10 @@ use crate::abbreviation::listed;
 use crate::attribute::check_nested_names;
 use crate::decode::TOO_DEEP;
 use crate::expression::operators::operand_count;
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::limits::NESTING_LEVELS_READ_MAX;
 use evenkeel_model::value::sorted_by_name;
 use evenkeel_model::{Attribute, AttributeValue, Attributes, Number};
-use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 
 const NOT_IN_SET: &str =
@@ -178,7 +178,7 @@ fn set(members: Vec<AttributeValue>) -> Result<AttributeValue, Fault> {
 }
 
 fn sorted<T: Ord + Display>(mut members: Vec<T>) -> Result<Vec<T>, Fault> {
-    if members.iter().collect::<BTreeSet<_>>().len() < members.len() {
+    if members.iter().collect::<SortedSet<_>>().len() < members.len() {
         let members = listed(&members, ", ");
         return Err(format!(
             "One or more parameter values were invalid: Input collection [{members}] contains duplicates."

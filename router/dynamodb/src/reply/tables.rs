@@ -7,6 +7,7 @@ use crate::key::key_attributes;
 use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::global::GlobalTableRow;
 use evenkeel_model::catalogue::{Rates, TableRow, TableStatus, Throughput};
+use evenkeel_model::cold::IndirectSort;
 
 pub fn write_list_tables(out: &mut Vec<u8>, names: &[String], more: bool) {
     out.extend_from_slice(b"{\"TableNames\":");
@@ -47,7 +48,7 @@ pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &Tabl
     push(out, format_args!("{{\"{name}\":{{\"AttributeDefinitions\":"));
     let mut attributes = key_attributes(table);
     if !(table.features.local.is_empty() && table.features.global.is_empty()) {
-        attributes.sort_by(|a, b| a.name.cmp(&b.name));
+        attributes.sort_indirect_by(|a, b| a.name.cmp(&b.name));
     }
     write_list(out, *b"[]", attributes, |out, key| {
         out.extend_from_slice(b"{\"AttributeName\":");

@@ -14,6 +14,7 @@ use crate::legacy::{self, ConditionsJson, check_mixed};
 use crate::table_name::TableName;
 use evenkeel_expression::Condition;
 use evenkeel_model::Attributes;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::key::even_bound;
 use evenkeel_model::limits::SCAN_SEGMENTS_MAX;
 use serde::Deserialize;
@@ -92,7 +93,8 @@ impl ReadJson {
             || self.filter_expression.is_some()
             || self.key_condition_expression.is_some();
         let values = self.expression_attribute_values.take();
-        let values = values.map(|values| values.into_iter().map(|(key, value)| (key, value.0)).collect());
+        let values =
+            values.map(|values| values.into_iter().map(|(key, value)| (key, value.0)).collect_by_insert());
         Placeholders::new(self.expression_attribute_names.take(), values, expressions, absent)
     }
 

@@ -11,6 +11,7 @@ use crate::table_name::TableName;
 use evenkeel_model::AttributeValue;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::limits::{VECTOR_DIMENSIONS_MAX, VECTOR_TOP_K_MAX};
 use evenkeel_model::vector::{VectorIndex, to_f32};
 use serde::Deserialize;
@@ -86,7 +87,8 @@ impl SearchVectors {
 
         let (condition, projection) = (json.search_condition_expression, json.projection_expression);
         let (names, values) = (json.expression_attribute_names, json.expression_attribute_values);
-        let values = values.map(|values| values.into_iter().map(|(key, value)| (key, value.0)).collect());
+        let values =
+            values.map(|values| values.into_iter().map(|(key, value)| (key, value.0)).collect_by_insert());
         let placeholders = Placeholders::new(names, values, condition.is_some() || projection.is_some(), "")?;
         let condition = condition.map(|source| SearchCondition::parse(&source, &placeholders)).transpose()?;
         let projection = projection.map(|source| parse_projection(&source, &placeholders)).transpose()?;

@@ -10,6 +10,7 @@ use crate::expression::{Placeholders, Projection, parse_condition, parse_update}
 use crate::legacy::{self, ConditionsJson, UpdateJson, check_mixed};
 use crate::table_name::TableName;
 use evenkeel_expression::{Condition, Update};
+use evenkeel_model::cold::{CollectByInsert, SortedMap};
 use evenkeel_model::{Attributes, KeySchema};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -60,7 +61,7 @@ pub(super) struct WriteJson {
     expression_attribute_names: Option<BTreeMap<String, String>>,
     expression_attribute_values: Option<BTreeMap<String, JsonValue>>,
     expected: Option<ConditionsJson>,
-    attribute_updates: Option<BTreeMap<String, UpdateJson>>,
+    attribute_updates: Option<SortedMap<String, UpdateJson>>,
     conditional_operator: Option<String>,
 }
 
@@ -136,7 +137,8 @@ impl WriteJson {
     fn placeholders(&mut self) -> Result<Placeholders, ApiError> {
         let expressions = self.condition_expression.is_some() || self.update_expression.is_some();
         let values = self.expression_attribute_values.take();
-        let values = values.map(|values| values.into_iter().map(|(key, value)| (key, value.0)).collect());
+        let values =
+            values.map(|values| values.into_iter().map(|(key, value)| (key, value.0)).collect_by_insert());
         Placeholders::new(self.expression_attribute_names.take(), values, expressions, "")
     }
 

@@ -1,6 +1,7 @@
 //! Authorizes requests to which an IAM policy applies. For all others, [`crate::permissions`] decides alone.
 
 use super::{Call, control_retries};
+use crate::permissions::AnyAccess;
 use crate::permissions::{Signer, missing};
 use crate::scope;
 use evenkeel_audit::key_parameter;
@@ -14,14 +15,37 @@ use std::collections::HashMap;
 const RESTORE_TARGET_ACTIONS: [&str; 7] =
     ["BatchWriteItem", "DeleteItem", "GetItem", "PutItem", "Query", "Scan", "UpdateItem"];
 
+/// Any [`IamRequest`].
+pub(super) trait AnyRequest: AnyAccess {
+    /// What it names by an ARN.
+    fn arns(&self) -> Vec<&str>;
+    fn iam_actions(&self, operation: Operation) -> Vec<IamAction<'_>>;
+}
+
+impl<T: IamRequest> AnyRequest for T {
+    fn arns(&self) -> Vec<&str> {
+        let mut arns = Vec::new();
+        for name in self.as_given() {
+            if name.starts_with("arn:") {
+                arns.push(name);
+            }
+        }
+        arns
+    }
+
+    fn iam_actions(&self, operation: Operation) -> Vec<IamAction<'_>> {
+        self.actions(operation)
+    }
+}
+
 impl Call<'_> {
     /// Authorizes a whole request. `checked_as` is the operation whose permission it needs.
     pub(super) async fn authorize(
         &self,
         checked_as: Operation,
-        request: &impl IamRequest,
+        request: &dyn AnyRequest,
     ) -> Result<(), ApiError> {
-        let arns: Vec<&str> = request.as_given().filter(|name| name.starts_with("arn:")).collect();
+        let arns = request.arns();
         if !arns.is_empty() {
             Box::pin(scope::check_arns(self, arns)).await?;
         }
@@ -30,15 +54,16 @@ impl Call<'_> {
             self.subject.is_authorized.set(true);
             return Ok(());
         }
-        match request.tables().chain(request.source()).find_map(|table| self.caller.policies(table)) {
+        let governed = request.find_table(&|table| self.caller.policies(table).is_some());
+        match governed.or(request.source_table()).and_then(|table| self.caller.policies(table)) {
             None => self.caller.check(checked_as, self.region, request),
             Some((signer, policies)) => {
-                Box::pin(self.authorize_actions(signer, policies, request.actions(self.operation))).await
+                Box::pin(self.authorize_actions(signer, policies, request.iam_actions(self.operation))).await
             }
         }?;
         self.subject.is_authorized.set(true);
-        if request.tables().any(|table| self.audits_keys(table)) {
-            Box::pin(self.record_keys(request.actions(self.operation))).await?;
+        if request.find_table(&|table| self.audits_keys(table)).is_some() {
+            Box::pin(self.record_keys(request.iam_actions(self.operation))).await?;
         }
         Ok(())
     }

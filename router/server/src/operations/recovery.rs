@@ -15,6 +15,7 @@ use evenkeel_host::Objects;
 use evenkeel_model::Timestamp;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::timelines::{LINEAGE_SETTING, Lineage};
+use evenkeel_model::cold::IndirectSort;
 use std::time::Duration;
 
 /// Timeout of a settings change. Any remaining archiving continues afterwards.
@@ -127,7 +128,7 @@ pub(super) async fn pitr_status(
 
 /// Subtracts gaps from a window. Gaps at its start shorten it; the others are returned.
 fn subtract_gaps((mut earliest, latest): Span, mut gap_spans: Vec<Span>) -> (Option<Span>, Vec<Span>) {
-    gap_spans.sort_unstable();
+    gap_spans.sort_indirect();
     let mut gaps: Vec<Span> = Vec::new();
     for (from, to) in gap_spans {
         match gaps.last_mut() {

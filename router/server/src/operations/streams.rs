@@ -21,11 +21,11 @@ use evenkeel_model::catalogue::streams::{RETIRED_PREFIX, retired_prefix};
 use evenkeel_model::catalogue::{TableRow, TableStatus, is_hidden};
 use evenkeel_model::changes::Change;
 use evenkeel_model::changes::FeedPosition;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_model::limits::STREAM_KEPT_MS;
 use evenkeel_policy::stream_time;
 use evenkeel_process::system::now_ms;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 /// The JSON of a stream record without its key and images.
 const RECORD_BYTES: usize = 256;
@@ -53,7 +53,7 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         |table: &TableRow| (table.name.clone(), Reverse(table.features.stream.map(|stream| stream.made_ms)));
     let after = request.after.map(|after| (String::from(&*after.table), Reverse(stream_time(&after.label))));
     tables.retain(|table| Some(order(table)) > after && call.can_see(&table.name));
-    tables.sort_by_cached_key(order);
+    tables.sort_indirect_by_key(order);
     // A stream may have been retired between the two reads.
     tables.dedup_by_key(|table| order(table));
     let more = tables.len() > request.limit;
@@ -79,7 +79,7 @@ async fn across_deletion(
 async fn shards_of(
     OpenStream { client, source, .. }: &OpenStream,
     after: Option<&str>,
-) -> Result<BTreeMap<String, FeedShard>, ApiError> {
+) -> Result<SortedMap<String, FeedShard>, ApiError> {
     let id = |shard: &FeedShard| shard_id(shard.began_ms, shard.partition);
     let goes_on =
         |all: &[FeedShard]| after.is_some_and(|after| all.iter().any(|one| id(one).as_str() > after));

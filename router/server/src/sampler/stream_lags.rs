@@ -4,6 +4,7 @@
 //! greatest one of the last minute or two.
 
 use crate::metric_table::STREAM_LAG;
+use evenkeel_model::cold::SortedMap;
 use metrics::{Gauge, Label};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,7 +19,7 @@ struct Lag {
 
 #[derive(Default)]
 pub(super) struct StreamLags {
-    tables: BTreeMap<String, Lag>,
+    tables: SortedMap<String, Lag>,
     window_end: Option<Instant>,
 }
 
@@ -34,9 +35,9 @@ impl StreamLags {
             self.tables.values_mut().for_each(|lag| lag.greatest_ms = [lag.greatest_ms[1], None]);
         }
         for (table, lag_ms) in observed_ms {
-            let lag = self.tables.entry(table).or_insert_with_key(|table| Lag {
+            let lag = self.tables.entry(table.clone()).or_insert_with(|| Lag {
                 greatest_ms: [None; 2],
-                gauge: STREAM_LAG.register_gauge(vec![Label::new("table", table.clone())]),
+                gauge: STREAM_LAG.register_gauge(vec![Label::new("table", table)]),
             });
             lag.greatest_ms[1] = lag.greatest_ms[1].max(Some(lag_ms));
         }

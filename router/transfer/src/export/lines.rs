@@ -4,6 +4,7 @@ use super::ion;
 use crate::convert::ion::MARKER;
 use evenkeel_dynamodb::reply::write_attributes;
 use evenkeel_dynamodb::request::ExportFormat;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::compact::{self, Item, Map};
 use evenkeel_model::{AttributeValue, KeySchema, Number};
 
@@ -39,7 +40,7 @@ pub fn write_change(out: &mut Vec<u8>, format: ExportFormat, change: &ItemChange
     let written = AttributeValue::N(Number::from(change.written_us));
     let metadata = compact::encode(&[("WriteTimestampMicros", written)].into_iter().collect());
     let names = std::iter::once(&change.schema.partition).chain(&change.schema.sort);
-    let key = change.keyed.project(Some(&names.map(|key| key.name.as_str()).collect()));
+    let key = change.keyed.project(Some(&names.map(|key| key.name.as_str()).collect_by_insert()));
     let items = [&metadata, &key].map(|stored| Item::read(stored).expect("encoded above"));
     let [metadata, key] = items.each_ref().map(Item::attributes);
     let images = [("OldImage", change.old), ("NewImage", change.new)];

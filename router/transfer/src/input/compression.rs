@@ -24,6 +24,11 @@ struct UnsupportedArchive {
 /// # Errors
 /// An I/O error or an unsupported format.
 pub fn decompress(raw: impl Read + Send + 'static) -> io::Result<Box<dyn Read + Send>> {
+    // Erased, so that the decoders are compiled once.
+    decompress_any(Box::new(raw))
+}
+
+fn decompress_any(raw: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Send>> {
     let mut raw = BufReader::with_capacity(BUFFER_BYTES, raw);
     let mut magic = Vec::with_capacity(MAGIC_BYTES);
     raw.by_ref().take(MAGIC_BYTES as u64).read_to_end(&mut magic)?;

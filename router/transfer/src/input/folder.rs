@@ -2,8 +2,8 @@
 
 use super::Source;
 use super::selection::{File, Kind, Listing, Storage, select};
+use evenkeel_model::cold::{IndirectSort, SortedMap, SortedSet};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,8 @@ pub fn unreadable(path: &Path) -> impl Fn(io::Error) -> FolderError {
 pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>, FolderError> {
     let canonical = folder.canonicalize().map_err(unreadable(folder))?;
     let prefix = format!("{}/", canonical.to_string_lossy().trim_end_matches('/'));
-    let storage = FileSystem { paths: RefCell::new([(prefix.clone(), folder.to_owned())].into()) };
+    let storage = FileSystem { paths: RefCell::default() };
+    storage.paths.borrow_mut().insert(prefix.clone(), folder.to_owned());
     let Poll::Ready(selection) =
         std::pin::pin!(select(&storage, &prefix)).poll(&mut Context::from_waker(Waker::noop()))
     else {
@@ -42,7 +43,7 @@ pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>,
         return Err(FolderError::Export(fault));
     }
     selection.warnings.into_iter().for_each(&mut *warn);
-    selection.files.sort_by_key(|file| file.kind);
+    selection.files.sort_indirect_by_key(|file| file.kind);
     let (mut sources, mut skipped) = (Vec::new(), 0);
     let rejected = |path, reason| {
         Source::Rejected(
@@ -87,7 +88,7 @@ pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>,
         Source::Partition(_, values) => values.as_slice(),
         _ => &[],
     });
-    for name in partitions.map(|(name, _)| name).collect::<BTreeSet<_>>() {
+    for name in partitions.map(|(name, _)| name).collect::<SortedSet<_>>() {
         warn(format!("the values in the folder names {name}=... are added to the items that lack {name}"));
     }
     // Data comes first.
@@ -104,7 +105,7 @@ pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>,
 /// Names are absolute paths.
 struct FileSystem {
     /// The listed paths as the user wrote them, which need not be UTF-8.
-    paths: RefCell<BTreeMap<String, PathBuf>>,
+    paths: RefCell<SortedMap<String, PathBuf>>,
 }
 
 impl FileSystem {
@@ -118,7 +119,7 @@ impl Storage for FileSystem {
 
     async fn list(&self, prefix: &str) -> Result<Listing, FolderError> {
         let (mut listing, mut folders, mut visited) =
-            (Listing::new(), vec![prefix.to_owned()], BTreeSet::new());
+            (Listing::new(), vec![prefix.to_owned()], SortedSet::new());
         while let Some(folder) = folders.pop() {
             let path = self.path(&folder);
             // Symbolic links can form a cycle.

@@ -5,6 +5,7 @@
 
 use super::manifest::{self, DataFile, FILES, NAMES, STARTED, SUMMARY};
 use super::names::{Siblings, Verdict, judge_folder};
+use evenkeel_model::cold::{CollectByInsert, IndirectSort, SortedMap};
 use std::collections::{BTreeMap, BTreeSet};
 
 const EXPORTS: &str = "AWSDynamoDB";
@@ -127,7 +128,7 @@ fn exports_in(listing: &Listing) -> BTreeSet<String> {
             parent_of(folder, "data").filter(|export| parent_of(parent(export), EXPORTS).is_some())
         }
     });
-    folders.map(str::to_owned).collect()
+    folders.map(str::to_owned).collect_by_insert()
 }
 
 async fn find_exports<S: Storage>(
@@ -161,7 +162,7 @@ async fn several<S: Storage>(storage: &S, prefix: &str, exports: Vec<String>) ->
         let kind = if is_incremental { "  incremental" } else { "" };
         lines.push((time.clone(), format!("\n  {}  {table}  {time}{kind}", export.trim_end_matches('/'))));
     }
-    lines.sort();
+    lines.sort_indirect();
     let mut lines: String = lines.into_iter().map(|(_, line)| line).collect();
     if exports.len() > SHOWN_MAX {
         lines += &format!("\n  and {} more", exports.len() - SHOWN_MAX);
@@ -220,7 +221,8 @@ impl Selection {
                 }
             }
         }
-        let mut unlisted: Listing = listing.extract_if(.., |name, _| name.starts_with(&data)).collect();
+        let mut unlisted: Listing =
+            listing.extract_if(.., |name, _| name.starts_with(&data)).collect_by_insert();
         self.add_by_name(&data, &mut unlisted, |kind| match kind {
             Kind::Other(_) | Kind::Hidden if rest == Kind::Unlisted => rest,
             kind => kind,
@@ -231,7 +233,7 @@ impl Selection {
 
     /// Moves the files below `root` whose names are not those of data out of the listing.
     fn add_by_name(&mut self, root: &str, listing: &mut Listing, adjust: impl Fn(Kind) -> Kind) {
-        let mut folders: BTreeMap<String, Siblings> = BTreeMap::new();
+        let mut folders: SortedMap<String, Siblings> = SortedMap::new();
         for (folder, name) in listing.keys().map(|name| split(name)) {
             folders.entry(folder.to_owned()).or_default().add(name);
         }

@@ -184,7 +184,7 @@ async fn recover(
     record: &Record,
     natives: &[Client],
     machines: &mut Machines,
-    clients: Vec<tokio::task::JoinHandle<()>>,
+    clients: Vec<evenkeel_tasks::Task<()>>,
     clock: Clock,
 ) -> Result<(), ChaosError> {
     record.stop();

@@ -6,6 +6,7 @@ use super::ALARMS;
 use super::alarm::{Aggregation, Alarm, Term, TimeRange, Value};
 use crate::scrape::{Sample, Samples};
 use evenkeel_availability::DAY_S;
+use evenkeel_model::cold::{CollectByInsert, IndirectSort, SortedMap};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
@@ -45,7 +46,7 @@ impl FiringAlarm {
 }
 
 /// Series of metrics, by their names and labels.
-type SeriesStore = BTreeMap<&'static str, BTreeMap<Labels, Series>>;
+type SeriesStore = SortedMap<&'static str, SortedMap<Labels, Series>>;
 
 /// A series' recent samples.
 #[derive(Debug, Default)]
@@ -76,31 +77,31 @@ struct Evaluation {
 pub struct Evaluator {
     alarms: &'static [Alarm],
     /// Retention of each metric that alarms use, in seconds.
-    retention_s: BTreeMap<&'static str, u64>,
+    retention_s: SortedMap<&'static str, u64>,
     store: SeriesStore,
     /// Series dropped since the last evaluation, by metric.
-    dropped: BTreeMap<&'static str, usize>,
+    dropped: SortedMap<&'static str, usize>,
     /// Metrics that had already dropped series before.
     were_full: BTreeSet<&'static str>,
-    active: BTreeMap<AlarmKey, ActiveCondition>,
+    active: SortedMap<AlarmKey, ActiveCondition>,
 }
 
 impl Evaluator {
     /// Creates an evaluator. Alarm names must be unique.
     pub fn new(alarms: &'static [Alarm]) -> Evaluator {
-        let mut retention_s = BTreeMap::new();
+        let mut retention_s = SortedMap::new();
         for term in alarms.iter().flat_map(terms) {
             let longest = retention_s.entry(term.metric).or_insert(0);
             *longest = span_s(term.over).max(*longest);
         }
-        let (dropped, were_full) = (BTreeMap::new(), BTreeSet::new());
+        let (dropped, were_full) = (SortedMap::new(), BTreeSet::new());
         Evaluator {
             alarms,
             retention_s,
             store: SeriesStore::new(),
             dropped,
             were_full,
-            active: BTreeMap::new(),
+            active: SortedMap::new(),
         }
     }
 
@@ -108,7 +109,7 @@ impl Evaluator {
     pub fn take(&mut self, now_s: u64, samples: Samples, is_shared: bool) {
         for Sample { metric, labels, value } in samples.into_series() {
             let Some((&metric, _)) = self.retention_s.get_key_value(&*metric) else { continue };
-            let labels: Labels = labels.into_iter().collect();
+            let labels: Labels = labels.into_iter().collect_by_insert();
             let known = self.store.entry(metric).or_default();
             if known.len() >= SERIES_MAX && !known.contains_key(&labels) {
                 *self.dropped.entry(metric).or_default() += 1;
@@ -178,7 +179,7 @@ impl Evaluator {
     /// Warnings, with advice, for metrics that have newly exceeded the series limit.
     fn drop_warnings(&mut self) -> Vec<String> {
         let (alarms, dropped) = (self.alarms, mem::take(&mut self.dropped));
-        let were_full = mem::replace(&mut self.were_full, dropped.keys().copied().collect());
+        let were_full = mem::replace(&mut self.were_full, dropped.keys().copied().collect_by_insert());
         let new = dropped.into_iter().filter(|(metric, _)| !were_full.contains(metric));
         let text = |(metric, count): (&str, usize)| {
             let blind = alarms.iter().filter(|alarm| terms(alarm).any(|term| term.metric == metric));
@@ -225,7 +226,7 @@ fn span_s(over: TimeRange) -> u64 {
 }
 
 /// The values that meet an alarm's condition, by labels.
-fn breaches(store: &SeriesStore, alarm: &Alarm, now_s: u64) -> BTreeMap<Labels, Evaluation> {
+fn breaches(store: &SeriesStore, alarm: &Alarm, now_s: u64) -> SortedMap<Labels, Evaluation> {
     let mut found = eval_value(store, &alarm.value, now_s);
     if let Some(per) = &alarm.per {
         let all = eval_value(store, per, now_s);
@@ -242,8 +243,8 @@ fn breaches(store: &SeriesStore, alarm: &Alarm, now_s: u64) -> BTreeMap<Labels, 
 }
 
 /// Evaluates each group of series.
-fn eval_value(store: &SeriesStore, value: &Value, now_s: u64) -> BTreeMap<Labels, Evaluation> {
-    let mut groups: BTreeMap<Labels, Vec<(Labels, Evaluation)>> = BTreeMap::new();
+fn eval_value(store: &SeriesStore, value: &Value, now_s: u64) -> SortedMap<Labels, Evaluation> {
+    let mut groups: SortedMap<Labels, Vec<(Labels, Evaluation)>> = SortedMap::new();
     for (labels, found) in sum_terms(store, value.terms, now_s) {
         let mut group = labels.clone();
         if value.how != Aggregation::Each {
@@ -251,12 +252,15 @@ fn eval_value(store: &SeriesStore, value: &Value, now_s: u64) -> BTreeMap<Labels
         }
         groups.entry(group).or_default().push((labels, found));
     }
-    groups.into_iter().filter_map(|(group, members)| Some((group, aggregate(value.how, &members)?))).collect()
+    groups
+        .into_iter()
+        .filter_map(|(group, members)| Some((group, aggregate(value.how, &members)?)))
+        .collect_by_insert()
 }
 
 /// The sums of terms, by labels. Series that lack one of the terms are left out.
-fn sum_terms(store: &SeriesStore, terms: &[Term], now_s: u64) -> BTreeMap<Labels, Evaluation> {
-    let mut sums: BTreeMap<&Labels, (usize, Evaluation)> = BTreeMap::new();
+fn sum_terms(store: &SeriesStore, terms: &[Term], now_s: u64) -> SortedMap<Labels, Evaluation> {
+    let mut sums: SortedMap<&Labels, (usize, Evaluation)> = SortedMap::new();
     for term in terms {
         for (labels, series) in store.get(term.metric).into_iter().flatten() {
             let Some(value) = series.over(term.over, now_s).filter(|_| is_selected(term, labels)) else {
@@ -295,7 +299,7 @@ fn quantile_99(members: &[(Labels, Evaluation)]) -> Option<f64> {
     let bucket =
         |(labels, found): &(Labels, Evaluation)| Some((labels.get("le")?.parse::<f64>().ok()?, found.value));
     let mut buckets: Vec<(f64, f64)> = members.iter().filter_map(bucket).collect();
-    buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
+    buckets.sort_indirect_by(|one, other| one.0.total_cmp(&other.0));
     // Several processes have the same buckets.
     buckets.dedup_by(|next, kept| {
         let is_same = next.0 == kept.0;

@@ -3,7 +3,7 @@
 use super::alarm::expand;
 use super::evaluate::{AlarmKey, FiringAlarm};
 use evenkeel_availability::DAY_S;
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 
 /// Repeat interval of a firing alarm or an undelivered resolution, in seconds.
 const REPEAT_S: u64 = 3600;
@@ -31,7 +31,7 @@ impl Notification {
 
 /// This canary's open incidents: firing alarms and undelivered resolutions, each with the time it is next due.
 #[derive(Debug, Default)]
-pub struct Notifications(BTreeMap<AlarmKey, (Notification, u64)>);
+pub struct Notifications(SortedMap<AlarmKey, (Notification, u64)>);
 
 impl Notifications {
     /// The notifications due at `now_s` (Unix seconds) for these firing alarms. `is_ours` selects those that this
@@ -43,7 +43,7 @@ impl Notifications {
         is_ours: impl Fn(&FiringAlarm) -> bool,
         fires_elsewhere: impl Fn(&AlarmKey) -> bool,
     ) -> Vec<Notification> {
-        let firing: BTreeMap<_, _> = lasting.iter().map(|alarm| (alarm.key(), alarm)).collect();
+        let firing: SortedMap<_, _> = lasting.iter().map(|alarm| (alarm.key(), alarm)).collect();
         for (key, &alarm) in &firing {
             // A resolution that was never sent is withdrawn.
             if let Some((open, 0)) = self.0.get_mut(key) {

@@ -8,6 +8,7 @@ use super::webhook::fingerprint;
 use super::{ALARMS, FiringAlarm, Notification};
 use evenkeel_availability::CANARY_TABLE;
 use evenkeel_client_core::{Client, Error};
+use evenkeel_model::cold::CollectByInsert;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -86,7 +87,7 @@ pub async fn read(client: &Client) -> Result<Vec<Incident>, Error> {
 pub async fn replace(client: &Client, old: &[Incident], new: &[Incident]) -> Result<(), Error> {
     let items = client.items(CANARY_TABLE);
     let mut old: BTreeMap<_, _> =
-        old.iter().map(|incident| (incident.sort_key(), incident.encode())).collect();
+        old.iter().map(|incident| (incident.sort_key(), incident.encode())).collect_by_insert();
     for incident in new {
         let row = Row { place: INCIDENTS.to_owned(), name: incident.sort_key(), record: incident.encode() };
         if old.remove(&row.name).as_ref() != Some(&row.record) {

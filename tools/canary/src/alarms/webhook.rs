@@ -13,6 +13,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use evenkeel_http::{FetchOptions, REDACTED, redact_url, url_credentials};
 use evenkeel_model::backoff::Backoff;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::text::date::rfc3339;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{Request, StatusCode};
@@ -20,7 +21,7 @@ use http_body_util::Full;
 use serde::Serialize;
 use serde_json::json;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -56,7 +57,7 @@ pub struct Sender {
 pub struct Alert {
     status: &'static str,
     labels: Labels,
-    annotations: BTreeMap<&'static str, String>,
+    annotations: SortedMap<&'static str, String>,
     starts_at: String,
     ends_at: String,
     #[serde(rename = "generatorURL")]
@@ -77,7 +78,7 @@ impl Alert {
         labels.insert("severity".to_owned(), alarm.severity.name().to_owned());
         labels.extend(sender.cluster.clone().map(|cluster| ("cluster".to_owned(), cluster)));
         let manual = sender.manual.as_deref().unwrap_or("docs").trim_end_matches('/');
-        let mut annotations = BTreeMap::from([
+        let mut annotations = SortedMap::from([
             ("summary", call.summary()),
             ("description", alarm.remedy.to_owned()),
             ("runbook_url", format!("{manual}/{}", alarm.page)),

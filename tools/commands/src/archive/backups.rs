@@ -8,10 +8,10 @@ use evenkeel_archive::names;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::catalogue::{RowError, TableRow};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Backup, ClusterId, ItemView};
 use evenkeel_process::system::now_ms;
 use serde_json::json;
-use std::collections::BTreeMap;
 
 /// A backup's manifest.
 pub struct StoredBackup {
@@ -52,7 +52,7 @@ impl StoredBackup {
     pub async fn read_all(archive: &Archive, clusters: &[ClusterId]) -> Result<Backups, ObjectError> {
         let now_ms = now_ms();
         // A restored cluster has the same manifests as the lost one.
-        let mut backups = BTreeMap::new();
+        let mut backups = SortedMap::new();
         let (mut unreadable, mut key_error) = (Vec::new(), None);
         for cluster in clusters {
             let objects = list_all(&archive.store, &names::backups(*cluster)).await?;

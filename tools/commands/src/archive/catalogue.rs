@@ -8,6 +8,7 @@ use evenkeel_model::catalogue::{
     PartitionRow, RecoveryRow, RowError, SecurityRow, TableRow, UserRow, partitions_prefix,
     recoveries_prefix, security_prefix, tables_prefix, users_prefix,
 };
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{Attributes, ItemView, PartitionId, TableId, Timestamp};
 
 #[derive(Clone, Debug, Default)]
@@ -42,7 +43,7 @@ impl Catalogue {
     /// The rows of a table's partitions, in the order of their keys.
     pub fn partitions_of(&self, table: TableId) -> Vec<&PartitionRow> {
         let mut rows: Vec<&PartitionRow> = self.partitions.iter().filter(|row| row.table == table).collect();
-        rows.sort_by(|one, other| one.lower.cmp(&other.lower));
+        rows.sort_indirect_by(|one, other| one.lower.cmp(&other.lower));
         rows
     }
 

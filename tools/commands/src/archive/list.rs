@@ -5,9 +5,10 @@ use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json, size};
 use evenkeel_archive::names::{GapName, LogName, parent_in, tables};
 use evenkeel_archive::{Group, RebuildLimit, Walk};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{PartitionId, Slot, TableId, Timestamp};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A table's archive summary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +29,7 @@ struct Summary {
 pub async fn run(look: &ReadArguments) -> Result<(), CommandError> {
     let archive = look.place.open().await?;
     let names = names(&archive).await;
-    let mut summaries: BTreeMap<TableId, Summary> = BTreeMap::new();
+    let mut summaries: SortedMap<TableId, Summary> = SortedMap::new();
     let mut walk = Walk::new(&archive.store, tables(archive.timeline.id));
     while let Some(group) = walk.next().await? {
         summaries.entry(group.table).or_default().add(&group);
@@ -49,8 +50,9 @@ pub async fn run(look: &ReadArguments) -> Result<(), CommandError> {
 }
 
 /// The names of tables by their ids. Without a catalogue they are listed by these alone.
-async fn names(archive: &Archive) -> BTreeMap<TableId, String> {
-    let mut names = BTreeMap::from([(TableId::CATALOGUE, "(catalogue)".to_owned())]);
+async fn names(archive: &Archive) -> SortedMap<TableId, String> {
+    let mut names = SortedMap::new();
+    names.insert(TableId::CATALOGUE, "(catalogue)".to_owned());
     match Catalogue::read(archive, RebuildLimit::End).await {
         Ok(catalogue) => names.extend(catalogue.tables.into_iter().map(|table| (table.id, table.name))),
         Err(error) => eprint(format_args!("cannot read table names: {error}")),

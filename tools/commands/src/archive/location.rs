@@ -11,6 +11,7 @@ use evenkeel_archive::{
 use evenkeel_archive_encryption::{EncryptedStore, Keyring, ScratchStore, clusters};
 use evenkeel_keys::RootKey;
 use evenkeel_model::catalogue::timelines::Timeline;
+use evenkeel_model::toml_file;
 use evenkeel_model::{ClusterId, Timestamp};
 use evenkeel_objects::{Store, StoreSection};
 use serde::Deserialize;
@@ -143,7 +144,7 @@ pub fn section_of(path: &Path) -> Result<StoreSection, CommandError> {
 pub fn optional_section_of(path: &Path) -> Result<Option<StoreSection>, CommandError> {
     let fault = |reason: String| unusable_config(path, &reason);
     let text = std::fs::read_to_string(path).map_err(|error| fault(error.to_string()))?;
-    let file: ConfigFile = toml::from_str(&text).map_err(|error| fault(error.to_string()))?;
+    let file: ConfigFile = toml_file::from_str(&text).map_err(|error| fault(error.to_string()))?;
     Ok(file.archive.map(|ArchiveSection { url, options, instance_credentials }| StoreSection {
         url,
         options,

@@ -12,6 +12,7 @@ use evenkeel_archive::{
 use evenkeel_console::restorable::gaps_text;
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::catalogue::RecoveryRow;
+use evenkeel_model::cold::{CollectByInsert, IndirectSort};
 use evenkeel_model::{Backup, PartitionId, Slot, TableId, Timestamp};
 use evenkeel_process::system::now_ms;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -191,8 +192,10 @@ impl VerifyReport<'_> {
     /// Records the partitions of tables with a recovery window that have no objects at all.
     fn check_absent(&mut self, listed: &BTreeSet<PartitionId>, only: Option<TableId>) {
         let windows = self.catalogue.recoveries.iter().filter(|row| row.since_ms.is_some());
-        let tables: BTreeSet<TableId> =
-            windows.map(|row| row.table).filter(|table| only.is_none_or(|only| only == *table)).collect();
+        let tables: BTreeSet<TableId> = windows
+            .map(|row| row.table)
+            .filter(|table| only.is_none_or(|only| only == *table))
+            .collect_by_insert();
         let mut absent = Vec::new();
         for row in self.catalogue.partitions.iter().filter(|row| tables.contains(&row.table)) {
             // The children of a recent split may not be uploaded yet.
@@ -289,7 +292,7 @@ fn unrecorded_holes(
     gaps: &[GapName],
     from: Timestamp,
 ) -> Vec<(Slot, Slot)> {
-    logs.sort_unstable_by_key(|log| log.first);
+    logs.sort_indirect_by_key(|log| log.first);
     let mut holes = Vec::new();
     let Some(first) = logs.first() else { return holes };
     let (mut next, mut time) = (first.first, Timestamp(0));

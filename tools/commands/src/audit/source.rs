@@ -49,7 +49,7 @@ impl SourceArguments {
     ) -> Result<(), CommandError> {
         if self.archive {
             let work = async { work(Source::Archive(&self.location.open_cluster(None).await?)).await };
-            return waiting_runtime().context(SETUP)?.block_on(work);
+            return evenkeel_tasks::block_on(&waiting_runtime().context(SETUP)?, work);
         }
         self.cluster.ask(async |client| work(Source::Cluster(client)).await)
     }

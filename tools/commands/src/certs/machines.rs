@@ -16,6 +16,8 @@ use evenkeel_local::bundles::{find, has_role, named_node};
 use evenkeel_local::ca::Owner;
 use evenkeel_local::certificates::CA_FILE;
 use evenkeel_model::catalogue::SecurityRows;
+use evenkeel_model::cold::CollectByInsert;
+use evenkeel_model::toml_file;
 use evenkeel_model::{NodeId, NodeStatus};
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::{UnusableCertificate, check};
@@ -71,7 +73,7 @@ impl Known {
     pub async fn read(client: &Client) -> Result<Known, CommandError> {
         let nodes = client.admin().cluster_state().await?.nodes;
         let removed = nodes.iter().filter(|node| node.life == NodeStatus::Gone).map(|node| node.address.id);
-        Ok(Known { removed: removed.collect(), rows: client.security_rows().await? })
+        Ok(Known { removed: removed.collect_by_insert(), rows: client.security_rows().await? })
     }
 
     fn is_revoked(&self, key: impl std::fmt::Display) -> bool {
@@ -95,7 +97,8 @@ impl Machines {
         found.retain(|(path, certificate)| has_role(certificate) && path.parent() != Some(directory));
         let issued = |(path, certificate): &(PathBuf, Certificate)| {
             let beside = found.iter().filter(|(other, _)| other.parent() == path.parent());
-            let nodes: BTreeSet<NodeId> = beside.filter_map(|(_, other)| named_node(other)).collect();
+            let nodes: BTreeSet<NodeId> =
+                beside.filter_map(|(_, other)| named_node(other)).collect_by_insert();
             let (key, node) =
                 (Fingerprint::of(&certificate.public_key), nodes.first().filter(|_| nodes.len() == 1));
             Issued { path: path.clone(), key, certificate: certificate.clone(), node: node.copied() }
@@ -103,7 +106,7 @@ impl Machines {
         let file = directory.join(DEPARTED_FILE);
         let departed = match fs::read_to_string(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Departed::default(),
-            text => toml::from_str(&text.context(file.display())?).context(file.display())?,
+            text => toml_file::from_str(&text.context(file.display())?).context(file.display())?,
         };
         let cluster = cluster.map(Path::to_owned).or_else(|| file_of_ca(directory));
         let own = cluster.and_then(|file| {
@@ -229,7 +232,8 @@ impl Machines {
     }
 
     async fn store(&self, client: &Client, known: &Known) -> Result<(), CommandError> {
-        let mut members: BTreeSet<NodeId> = self.issued.iter().filter_map(|issued| issued.node).collect();
+        let mut members: BTreeSet<NodeId> =
+            self.issued.iter().filter_map(|issued| issued.node).collect_by_insert();
         members.retain(|node| !self.has_left(*node) && !known.removed.contains(node));
         let all = members
             .into_iter()

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_client_core::VectorMatch;
 use evenkeel_dynamodb::reply::write_attributes;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::compact;
 use evenkeel_model::{Attribute, AttributeValue, Attributes, KeySchema};
 use serde_json::Value;
@@ -68,7 +69,7 @@ fn names<'a>(items: &'a [Attributes], schema: &'a KeySchema) -> Vec<&'a str> {
     let keys: Vec<&str> =
         std::iter::once(&schema.partition).chain(&schema.sort).map(|key| key.name.as_str()).collect();
     let all = items.iter().flat_map(Attributes::iter).map(|attribute| attribute.name.as_str());
-    let others: BTreeSet<&str> = all.filter(|name| !keys.contains(name)).collect();
+    let others: BTreeSet<&str> = all.filter(|name| !keys.contains(name)).collect_by_insert();
     keys.into_iter().chain(others).collect()
 }
 

@@ -5,6 +5,7 @@ use crate::error::CommandError;
 use crate::output::columns;
 use evenkeel_client_core::{Heat, HotKey, PartitionHeat, Remedy};
 use evenkeel_model::catalogue::{Rates, TableRow};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::compact;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::key::decode_beginning;
@@ -27,7 +28,7 @@ fn load(partition: &PartitionHeat) -> f64 {
 
 /// Sorts partitions by descending load.
 pub fn by_load(mut partitions: Vec<PartitionHeat>) -> Vec<PartitionHeat> {
-    partitions.sort_by(|one, other| load(other).total_cmp(&load(one)));
+    partitions.sort_indirect_by(|one, other| load(other).total_cmp(&load(one)));
     partitions
 }
 
@@ -80,7 +81,7 @@ fn limits(partitions: &[PartitionHeat], table: &TableRow) -> String {
 /// The table's hottest keys.
 fn keys(partitions: &[PartitionHeat]) -> Vec<[String; 3]> {
     let mut keys: Vec<_> = partitions.iter().flat_map(keys_of).collect();
-    keys.sort_by(|one, other| other.0.total_cmp(&one.0));
+    keys.sort_indirect_by(|one, other| other.0.total_cmp(&one.0));
     keys.into_iter().take(KEYS_MAX).map(|(_, row)| row).collect()
 }
 

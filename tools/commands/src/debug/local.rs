@@ -5,6 +5,7 @@ use crate::config::{self, ConfigEntry};
 use crate::error::CommandError;
 use evenkeel_host::join::at_most;
 use evenkeel_http::{AdminClient, redact_url};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_process::Overrides;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +32,7 @@ pub async fn collect(arguments: &BundleArguments, missing: &Missing) -> Value {
     }
     others.extend(arguments.cluster.exists().then(|| arguments.cluster.clone()));
 
-    let mut addresses: BTreeSet<String> = arguments.admin.iter().cloned().collect();
+    let mut addresses: BTreeSet<String> = arguments.admin.iter().cloned().collect_by_insert();
     addresses
         .extend(fs::read_to_string(directory.join(ADMIN_ADDRESS_FILE)).ok().and_then(|text| dialable(&text)));
     let (mut configuration, mut password_file) = (BTreeMap::new(), arguments.password_file.clone());

@@ -7,8 +7,8 @@ use super::network::Link;
 use crate::error::CommandError;
 use crate::output::{announce, columns, eprint};
 use clap::{Args, Subcommand};
+use evenkeel_model::cold::{CollectByInsert, SortedMap};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
@@ -50,7 +50,7 @@ enum LinkCommand {
 }
 
 /// The link of each pair of regions.
-pub type Links = BTreeMap<[String; 2], Arc<Link>>;
+pub type Links = SortedMap<[String; 2], Arc<Link>>;
 
 pub fn run(LinkArguments { command, data }: &LinkArguments) -> Result<(), CommandError> {
     let exchange = |path: &Path| -> io::Result<Result<String, String>> {
@@ -78,7 +78,7 @@ pub fn serve(data: &Path, links: Links) {
             ));
         }
     };
-    tokio::spawn(async move {
+    evenkeel_tasks::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             // The command reports a missing response.
             let _ = tokio::time::timeout(TIMEOUT, respond(stream, &links)).await;
@@ -101,7 +101,8 @@ async fn respond(mut stream: UnixStream, links: &Links) -> io::Result<()> {
 
 fn apply(command: &LinkCommand, links: &Links) -> Result<String, String> {
     if let LinkCommand::Cut { regions } | LinkCommand::Restore { regions } = command {
-        let known: std::collections::BTreeSet<&str> = links.keys().flatten().map(String::as_str).collect();
+        let known: std::collections::BTreeSet<&str> =
+            links.keys().flatten().map(String::as_str).collect_by_insert();
         if let Some(unknown) = regions.iter().find(|region| !known.contains(region.as_str())) {
             return Err(format!(
                 "there is no region {unknown}; the regions are {}",

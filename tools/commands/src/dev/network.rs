@@ -1,7 +1,7 @@
 //! The network between the regions of `evenkeel dev`: UDP relays on loopback that delay and drop datagrams.
 
+use evenkeel_model::cold::SortedMap;
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
-use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -46,7 +46,7 @@ impl Link {
     /// A link with this delay and loss in each direction. It has a thread, because tokio's timers would add a millisecond.
     pub fn start(delay: Duration, loss_percent: f64) -> io::Result<Arc<Link>> {
         let (in_transit, queue) = mpsc::sync_channel(IN_TRANSIT_MAX);
-        std::thread::Builder::new().name("link".to_owned()).spawn(move || {
+        evenkeel_tasks::spawn_thread("link", move || {
             for Delayed { due, socket, to, bytes, stride } in queue {
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
                 socket.send(to, &bytes, stride);
@@ -70,8 +70,8 @@ pub fn relay(
 ) -> io::Result<SocketAddr> {
     let front = Socket::bind(front)?;
     let address = front.socket.local_addr()?;
-    tokio::spawn(async move {
-        let (mut sources, mut buffer) = (HashMap::new(), vec![0; BATCH_BYTES_MAX]);
+    evenkeel_tasks::spawn(async move {
+        let (mut sources, mut buffer) = (SortedMap::new(), vec![0; BATCH_BYTES_MAX]);
         while let Ok(batch) = front.receive(&mut buffer).await {
             let link = link_from(batch.addr.ip());
             // Each source has its own socket, which identifies the target's responses.
@@ -79,7 +79,7 @@ pub fn relay(
                 let back = Socket::bind(ANY_PORT).ok()?;
                 sources.retain(|_, socket| socket.strong_count() > 0);
                 sources.insert(batch.addr, Arc::downgrade(&back));
-                tokio::spawn(relay_responses(back.clone(), front.clone(), batch.addr, link.clone()));
+                evenkeel_tasks::spawn(relay_responses(back.clone(), front.clone(), batch.addr, link.clone()));
                 Some(back)
             });
             if let Some(back) = back {

@@ -15,6 +15,8 @@ use clap::error::ErrorKind;
 use evenkeel_client_core::ClientFile;
 use evenkeel_local::{EphemeralDirectory, LocalConfig, LocalError};
 use evenkeel_model::catalogue::pairing::check_region_name;
+use evenkeel_model::cold::IndirectSort;
+use evenkeel_tasks::TaskSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -22,7 +24,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{ChildStdin, ChildStdout, Command};
-use tokio::task::JoinSet;
 
 pub const LOCK_FILE: &str = "regions.lock";
 const REGIONS_MAX: usize = 8;
@@ -104,7 +105,7 @@ impl RegionArguments {
         let mut ports: Vec<usize> =
             first_ports.into_iter().filter(|port| *port != 0).map(usize::from).collect();
         ports.push(usize::from(u16::MAX) + 1);
-        ports.sort_unstable();
+        ports.sort_indirect();
         match ports.windows(2).find(|pair| pair[0] + count > pair[1]) {
             Some(pair) => invalid(format!(
                 "{count} consecutive ports from {} are needed; change --port, --admin-port or --console-port",
@@ -149,7 +150,7 @@ struct Processes {
     /// Dropped to stop them.
     inputs: Vec<ChildStdin>,
     /// Each ends with its region's name, and whether it exited successfully.
-    exits: JoinSet<(String, bool)>,
+    exits: TaskSet<(String, bool)>,
 }
 
 impl Processes {

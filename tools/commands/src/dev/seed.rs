@@ -22,6 +22,7 @@ use definitions::Definition;
 use evenkeel_dynamodb::key::check_index_keys;
 use evenkeel_local::LocalConfig;
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::cold::{CollectByInsert, SortedMap};
 use evenkeel_model::{Attributes, KeyAttribute, compact};
 use evenkeel_transfer::convert::Change;
 use evenkeel_transfer::input::Source;
@@ -38,7 +39,7 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub struct Seed {
-    tables: BTreeMap<String, Table>,
+    tables: SortedMap<String, Table>,
     pub warnings: Vec<String>,
 }
 
@@ -60,7 +61,8 @@ struct ItemFile {
 impl Table {
     fn feed(&self, row: &TableRow, last_wins: bool) -> Feed {
         let sources = self.files.iter().map(|file| file.source.clone()).collect();
-        let shared_batches = (0..self.files.len()).filter(|index| self.files[*index].is_batch).collect();
+        let shared_batches =
+            (0..self.files.len()).filter(|index| self.files[*index].is_batch).collect_by_insert();
         Feed { sources, shared_batches, last_wins, ..Feed::new(row) }
     }
 
@@ -182,8 +184,8 @@ impl Seed {
     }
 
     /// The names that item files may have, with their tables. A logical id stays the same in every stage.
-    fn item_file_names(&self) -> BTreeMap<&str, &str> {
-        let mut names: BTreeMap<&str, Option<&str>> = BTreeMap::new();
+    fn item_file_names(&self) -> SortedMap<&str, &str> {
+        let mut names: SortedMap<&str, Option<&str>> = SortedMap::new();
         for (name, table) in &self.tables {
             if let Some(template) = &table.definition.template {
                 names.entry(&template.logical_id).and_modify(|shared| *shared = None).or_insert(Some(name));

@@ -7,7 +7,7 @@ use super::retry_unknown;
 use crate::error::{CommandError, Context, SETUP};
 use evenkeel_client_core::{Client, ClientConfig};
 use evenkeel_local::{LocalConfig, LocalError, Stretch, region_address};
-use std::collections::HashMap;
+use evenkeel_model::cold::SortedMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub fn configure(arguments: &RegionArguments, config: &mut LocalConfig) -> Resul
         }
         .into());
     }
-    let (regions, mut links, mut by_addresses) = (arguments.regions.clone(), Links::new(), HashMap::new());
+    let (regions, mut links, mut by_addresses) = (arguments.regions.clone(), Links::new(), SortedMap::new());
     for (one, other) in [(0, 1), (0, 2), (1, 2)] {
         let link = Link::start(arguments.region_delay, arguments.region_loss).context(SETUP)?;
         by_addresses
@@ -36,10 +36,10 @@ pub fn configure(arguments: &RegionArguments, config: &mut LocalConfig) -> Resul
     // The relays must keep running while the main thread waits for the cluster to stop.
     let relays = crate::signals::waiting_runtime().context(SETUP)?;
     let runtime = relays.handle().clone();
-    std::thread::Builder::new()
-        .name("relays".to_owned())
-        .spawn(move || relays.block_on(std::future::pending::<()>()))
-        .context(SETUP)?;
+    evenkeel_tasks::spawn_thread("relays", move || {
+        evenkeel_tasks::block_on(&relays, std::future::pending::<()>())
+    })
+    .context(SETUP)?;
     let relay = move |front, target: SocketAddr| {
         let (_context, links) = (runtime.enter(), by_addresses.clone());
         relay(front, target, move |source| links.get(&[source, target.ip()]).cloned()).map(drop)

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use evenkeel_keys::{EncryptionSection, KeyError, RootKey};
+use evenkeel_model::toml_file;
 use serde::Deserialize;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -69,7 +70,8 @@ impl RootKeyOptions {
     /// The root key that the flags name, or else that of a node's or router's configuration.
     pub fn or_config(&self, config: Option<&Path>) -> Result<Option<RootKey>, KeyError> {
         let (None, Some(path)) = (self.requested(false), config) else { return self.root_key() };
-        let parse = |text: String| toml::from_str(&text).map_err(|error| io::Error::other(error.message()));
+        let parse =
+            |text: String| toml_file::from_str(&text).map_err(|error| io::Error::other(error.message()));
         let ConfigFile { mut encryption } = std::fs::read_to_string(path)
             .and_then(parse)
             .map_err(|source| KeyError::File { action: "read", path: path.to_owned(), source })?;

@@ -6,6 +6,7 @@ use crate::error::CommandError;
 use crate::rollout::plain_http::is_allowed_by;
 use clap::Args;
 use evenkeel_keys::EncryptionSection;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::former_keys::from_toml;
 use evenkeel_model::redact::toml_error;
 use evenkeel_objects::{Store, StoreError, StoreSection};
@@ -13,7 +14,6 @@ use evenkeel_process::config::AUTO;
 use evenkeel_process::keys::Section;
 use evenkeel_trust::plain_http::is_loopback;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -195,7 +195,7 @@ impl Settings {
     pub fn inherit(directory: &Path, cluster: &Cluster) -> Result<Settings, CommandError> {
         let mut inherited = Settings::default();
         for file in FILES {
-            let mut sections: BTreeMap<String, Vec<(&str, Value)>> = BTreeMap::new();
+            let mut sections: SortedMap<String, Vec<(&str, Value)>> = SortedMap::new();
             let hosts = cluster.machines.iter().map(|machine| machine.host.as_str());
             let hosts: Vec<&str> = hosts.filter(|host| directory.join(host).join(file).exists()).collect();
             for host in &hosts {

@@ -3,8 +3,8 @@
 //! Reads are blocking, which suffices offline.
 
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, FillPace, Runtime};
+use evenkeel_model::cold::SortedMap;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::future::Future;
 use std::io;
@@ -21,7 +21,7 @@ const SEGMENTS: &str = "wal";
 pub struct ReadOnlyDisk {
     directory: Rc<Path>,
     /// By offset in the page file.
-    replaced: Rc<RefCell<BTreeMap<u64, Replacement>>>,
+    replaced: Rc<RefCell<SortedMap<u64, Replacement>>>,
 }
 
 /// What is read instead of a page: these bytes, or an error.
@@ -120,7 +120,7 @@ pub struct LocalRuntime(pub Instant);
 
 impl Runtime for LocalRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        tokio::task::spawn_local(task);
+        evenkeel_tasks::spawn_local(task);
     }
 
     fn now_ns(&self) -> u64 {

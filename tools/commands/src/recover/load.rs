@@ -18,10 +18,11 @@ use evenkeel_client_core::{
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{IndexStatus, index_table};
 use evenkeel_model::catalogue::{SettingsChange, TableFeatures, TableRow, TableStatus};
+use evenkeel_tasks::TaskSet;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinError;
 
 /// Key ranges that are copied concurrently. Progress is saved after each batch.
 const BATCH_RANGES: usize = 8;
@@ -128,7 +129,7 @@ impl Loader<'_> {
             }
             (written, _) => written.map(|()| bar.inc(1)).context(NEW_CLUSTER),
         };
-        let mut writes = JoinSet::new();
+        let mut writes = TaskSet::default();
         let write = async |key: &[u8], image: &[u8]| {
             writes.spawn(put(self.client.clone(), Arc::clone(target), key.to_vec(), image.to_vec()));
             if writes.len() < WRITES_MAX { Ok(()) } else { writes.join_next().await.map_or(Ok(()), check) }

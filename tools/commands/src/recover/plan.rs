@@ -16,11 +16,12 @@ use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{
     self, NodeRow, PartitionRow, TableRow, TableStatus, is_hidden, nodes_prefix,
 };
+use evenkeel_model::cold::{IndirectSort, SortedMap, SortedSet};
 use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ClusterId, ItemView, TableId};
 use evenkeel_partition::{CommitAction, PreparedItem};
 use evenkeel_storage::Counts;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 const MALFORMED_ITEM: &str = "a stored item is malformed";
@@ -128,7 +129,7 @@ impl Plan {
         if let Some(cut) = cut {
             history.forget_commits_after(cut.time);
         }
-        let mut prepared = BTreeMap::new();
+        let mut prepared = SortedMap::new();
         for table in tables.iter_mut().chain(&mut unnamed) {
             table.resolve_prepared(&scanner, &history, &mut prepared).await?;
         }
@@ -184,7 +185,7 @@ impl TablePlan {
     /// The estimated size of the replicas that are read.
     pub fn counts(&self) -> Counts {
         let replicas = self.sources().filter_map(|source| source.replica.as_ref());
-        let counts: BTreeMap<_, _> = replicas.map(|replica| (replica.row.id, replica.counts)).collect();
+        let counts: SortedMap<_, _> = replicas.map(|replica| (replica.row.id, replica.counts)).collect();
         let add =
             |sum: Counts, one: Counts| Counts { items: sum.items + one.items, bytes: sum.bytes + one.bytes };
         counts.into_values().flatten().fold(Counts::default(), add)
@@ -201,7 +202,7 @@ impl TablePlan {
         &mut self,
         scanner: &Scanner,
         history: &History,
-        prepared: &mut BTreeMap<u128, BTreeSet<ItemKey>>,
+        prepared: &mut SortedMap<u128, SortedSet<ItemKey>>,
     ) -> Result<(), CommandError> {
         for range in &mut self.ranges {
             let Some(best) = range.sources.first() else { continue };
@@ -245,7 +246,7 @@ async fn read_catalogue(
         Ok(catalogue.add(&Item { key: key.into(), image: image.into() })?)
     };
     scanner.items(Subject::Catalogue, range, add).await?;
-    catalogue.tables.sort_by(|one, other| one.name.cmp(&other.name));
-    nodes.sort_by_key(|node| node.id);
+    catalogue.tables.sort_indirect_by(|one, other| one.name.cmp(&other.name));
+    nodes.sort_indirect_by_key(|node| node.id);
     Ok((catalogue, nodes))
 }

@@ -2,8 +2,8 @@
 
 use super::losses::Losses;
 use crate::error::{CommandError, failure};
+use evenkeel_model::cold::SortedMap;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
@@ -25,7 +25,7 @@ pub struct TableProgress {
 /// The progress of all tables, by name.
 pub struct ProgressFile {
     path: PathBuf,
-    tables: BTreeMap<String, TableProgress>,
+    tables: SortedMap<String, TableProgress>,
 }
 
 impl ProgressFile {

@@ -8,10 +8,11 @@
 
 use super::survivors::Replica;
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::{IndirectSort, SortedSet};
 use evenkeel_model::{Slot, Timestamp};
 use evenkeel_storage::{Entry, Operation, Position};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Rows and tombstones that replace those of a source.
@@ -57,7 +58,7 @@ pub fn apply(overlay: &mut Overlay, operations: &[Operation]) {
 pub fn choose(replicas: &[Rc<Replica>], archived: &[Source], listed: &[&PartitionRow]) -> Vec<KeyRange> {
     let rows = replicas.iter().map(|replica| &replica.row).chain(archived.iter().map(|source| &source.row));
     let bounds = rows.chain(listed.iter().copied()).flat_map(|row| row.upper.iter().chain([&row.lower]));
-    let bounds: BTreeSet<Vec<u8>> = bounds.cloned().chain([Vec::new()]).collect();
+    let bounds: SortedSet<Vec<u8>> = bounds.cloned().chain([Vec::new()]).collect();
     let uppers = bounds.iter().skip(1).cloned().map(Some).chain([None]);
     let range = |(lower, upper): (&Vec<u8>, _)| {
         let owners: Vec<_> = replicas.iter().filter(|replica| replica.row.owns(lower)).collect();
@@ -65,7 +66,7 @@ pub fn choose(replicas: &[Rc<Replica>], archived: &[Source], listed: &[&Partitio
         let mut sources: Vec<Source> = stored.map(|replica| Source::adopt(replica, &owners)).collect();
         // Every leader writes an entry, so a replica without any is still waiting for its data.
         sources.retain(|source| source.end.slot > Slot(0));
-        sources.sort_by_key(|source| Reverse((!source.has_holes(), source.chosen(), source.row.id)));
+        sources.sort_indirect_by_key(|source| Reverse((!source.has_holes(), source.chosen(), source.row.id)));
         if let Some(archived) =
             archived.iter().filter(|source| source.row.owns(lower)).max_by_key(|source| source.end.slot)
         {

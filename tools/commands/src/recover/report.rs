@@ -6,6 +6,7 @@ use super::transactions::{ItemKey, Outcome, Transaction};
 use crate::archive::exact_moment;
 use crate::output::{columns, size};
 use evenkeel_model::catalogue::NodeRow;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::key::decode_key;
 use evenkeel_model::{KeyValue, NodeStatus};
@@ -56,7 +57,7 @@ pub fn text(plan: &Plan) -> String {
 }
 
 fn table_line(table: &TablePlan) -> [String; 6] {
-    let origins: BTreeSet<String> = table.sources().map(origin).collect();
+    let origins: BTreeSet<String> = table.sources().map(origin).collect_by_insert();
     let times = || table.ranges.iter().filter_map(KeyRange::time);
     let span = times().min().zip(times().max());
     // Only replicas have counts.

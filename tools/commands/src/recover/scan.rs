@@ -21,10 +21,24 @@ use gaps::Gaps;
 use std::cell::RefCell;
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
+use std::pin::Pin;
 use tokio::sync::Mutex;
 
 /// The first key, and the first key after the end.
 type Bounds<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// An async closure that takes the key and the image of each row. It is erased, so that a scan is compiled once.
+pub trait RowSink {
+    fn take<'a>(&'a mut self, key: &'a [u8], image: &'a [u8]) -> Taking<'a>;
+}
+
+type Taking<'a> = Pin<Box<dyn Future<Output = Result<(), CommandError>> + 'a>>;
+
+impl<F: AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>> RowSink for F {
+    fn take<'a>(&'a mut self, key: &'a [u8], image: &'a [u8]) -> Taking<'a> {
+        Box::pin(self(key, image))
+    }
+}
 
 /// Reads the survivors and the old archive.
 pub struct Scanner {
@@ -97,9 +111,9 @@ impl Scanner {
         sources: &[Source],
         bounds: Bounds<'_>,
         overlay: &Overlay,
-        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+        sink: &mut dyn RowSink,
     ) -> Result<(), CommandError> {
-        let mut take = async |key: &[u8], image: &[u8]| take(key, &unpacked(image)).await;
+        let mut take = async |key: &[u8], image: &[u8]| sink.take(key, &unpacked(image)).await;
         let Some((best, others)) = sources.split_first() else { return emit(overlay, &mut take).await };
         if best.replica.is_none() {
             let mut take_older = async |key: &[u8], image: &[u8]| {
@@ -146,12 +160,12 @@ impl Scanner {
         }
     }
 
-    /// Passes rows to `take` as they are stored. This reads a whole log, however small the range.
+    /// Passes rows to `sink` as they are stored. This reads a whole log, however small the range.
     async fn archived_rows(
         &self,
         source: &Source,
         (lower, upper): Bounds<'_>,
-        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+        sink: &mut dyn RowSink,
     ) -> Result<(), CommandError> {
         let archive = self.archive.as_ref().expect("the source was found in the archive");
         let folder =
@@ -165,7 +179,7 @@ impl Scanner {
         let mut taken = Ok(());
         let take_page = async |items: Vec<Item>| {
             for item in &items {
-                taken = take(&item.key, &item.image).await;
+                taken = sink.take(&item.key, &item.image).await;
                 if taken.is_err() {
                     return ControlFlow::Break(());
                 }

@@ -7,13 +7,13 @@ use crate::output::eprint;
 use evenkeel_host::{Disk, FileId};
 use evenkeel_keys::RootKey;
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{ClusterId, PartitionId, ShardAddr, TableId};
 use evenkeel_partition::row_of;
 use evenkeel_storage::engine::offline::{Chunk, OfflineShard, PageCorrector, UnreadablePage};
 use evenkeel_storage::space::PageError;
 use evenkeel_storage::{Counts, DataKeys, OpenError, RecoveredPartition, Recovery, TreeError};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -23,7 +23,7 @@ use std::time::Instant;
 pub struct Survivors {
     pub(super) cluster: ClusterId,
     pub(super) shards: Vec<Shard>,
-    pub(super) replicas: BTreeMap<TableId, Vec<Rc<Replica>>>,
+    pub(super) replicas: SortedMap<TableId, Vec<Rc<Replica>>>,
     pub(super) history: History,
 }
 
@@ -34,7 +34,7 @@ pub struct Shard {
     disk: ReadOnlyDisk,
     corrector: RefCell<PageCorrector>,
     /// The first error of each page that has failed, by offset.
-    errors: RefCell<BTreeMap<u64, TreeError>>,
+    errors: RefCell<SortedMap<u64, TreeError>>,
     _lock: File,
 }
 
@@ -57,7 +57,7 @@ impl Survivors {
             locked.push((lock(path)?, path.clone()));
         }
         let (mut shards, mut history) = (Vec::<Shard>::new(), History::default());
-        let mut replicas = BTreeMap::<_, Vec<_>>::new();
+        let mut replicas = SortedMap::<_, Vec<_>>::new();
         for ((lock, path), keys) in locked.into_iter().zip(keys_of(&paths, root)?) {
             let (shard, recovery) = match Shard::open(&path, lock, keys, &mut history).await {
                 Err(error @ OpenError::Corrupt { .. }) => {

@@ -12,13 +12,14 @@
 use super::plan::TablePlan;
 use super::ranges::Source;
 use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
+use evenkeel_model::cold::{IndirectSort, SortedMap, SortedSet};
 use evenkeel_model::compact::Item;
 use evenkeel_model::system_rows::{SystemRow, is_item, kind_of};
 use evenkeel_model::{NodeId, PartitionId, Slot, Timestamp};
 use evenkeel_storage::PayloadView;
 use evenkeel_storage::entry_metadata::decided_in;
 use evenkeel_storage::wal::record::RecordHeader;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// When this many transactions are remembered, the older half is dropped.
 const HISTORY_MAX: usize = 1 << 19;
@@ -30,7 +31,7 @@ pub type ItemKey = (String, Vec<u8>);
 
 /// What the WALs and the ledger say about recent transactions.
 #[derive(Default)]
-pub struct History(BTreeMap<u128, Evidence>);
+pub struct History(SortedMap<u128, Evidence>);
 
 #[derive(Default)]
 struct Evidence {
@@ -68,7 +69,7 @@ pub struct Transaction {
     pub id: u128,
     pub outcome: Outcome,
     /// Its prepared items, and one item per known participant.
-    pub items: BTreeSet<ItemKey>,
+    pub items: SortedSet<ItemKey>,
     /// One item per participant that has missed it.
     pub missing: Vec<ItemKey>,
 }
@@ -166,14 +167,14 @@ impl History {
     /// Lists the transactions that have `prepared` items, or may be recovered only in part.
     pub fn list(
         &self,
-        mut prepared: BTreeMap<u128, BTreeSet<ItemKey>>,
+        mut prepared: SortedMap<u128, SortedSet<ItemKey>>,
         tables: &[TablePlan],
         ledger: Option<&TablePlan>,
     ) -> Vec<Transaction> {
         let names = table_names(tables);
         let first_stop = first_stop(tables, ledger);
-        let tables: BTreeMap<_, _> = tables.iter().map(|table| (&table.row.name, table)).collect();
-        let ids: BTreeSet<u128> = self.0.keys().chain(prepared.keys()).copied().collect();
+        let tables: SortedMap<_, _> = tables.iter().map(|table| (&table.row.name, table)).collect();
+        let ids: SortedSet<u128> = self.0.keys().chain(prepared.keys()).copied().collect();
         let mut listed = Vec::new();
         for id in ids {
             let mut items = prepared.remove(&id).unwrap_or_default();
@@ -208,14 +209,14 @@ impl History {
             }
             listed.push(Transaction { id, outcome, items, missing });
         }
-        listed.sort_by_key(|transaction| transaction.outcome);
+        listed.sort_indirect_by_key(|transaction| transaction.outcome);
         listed
     }
 }
 
 /// The table of each partition whose WAL entries may have been seen.
-fn table_names(tables: &[TablePlan]) -> BTreeMap<PartitionId, &str> {
-    let mut names = BTreeMap::new();
+fn table_names(tables: &[TablePlan]) -> SortedMap<PartitionId, &str> {
+    let mut names = SortedMap::new();
     for table in tables {
         for Source { row, .. } in table.ranges.iter().flat_map(|range| &range.sources) {
             names.extend([row.id].into_iter().chain(row.parent).map(|id| (id, table.row.name.as_str())));
@@ -229,7 +230,7 @@ fn table_names(tables: &[TablePlan]) -> BTreeMap<PartitionId, &str> {
 /// A replica's last entry would not do: one idle table would make all transactions suspect whose ledger rows have left the
 /// WAL. So a replica counts as current while its node received entries.
 fn first_stop(tables: &[TablePlan], ledger: Option<&TablePlan>) -> Option<Timestamp> {
-    let mut nodes = BTreeMap::<NodeId, Timestamp>::new();
+    let mut nodes = SortedMap::<NodeId, Timestamp>::new();
     let ranges = tables.iter().chain(ledger).flat_map(|table| &table.ranges);
     for replica in ranges.flat_map(|range| &range.sources).filter_map(|source| source.replica.as_ref()) {
         let last = nodes.entry(replica.place.node).or_default();
@@ -282,7 +283,7 @@ mod tests {
             let evidence = Evidence { finished: Some(Timestamp(COMMIT)), ledger, ..Evidence::default() };
             let tables = [table("a", 11), table("b", end)];
             let listed = History([(7, evidence)].into()).list(
-                BTreeMap::new(),
+                SortedMap::new(),
                 &tables,
                 Some(&table("ledger", ledger_end)),
             );

@@ -8,10 +8,11 @@ use evenkeel_client_core::Client;
 use evenkeel_client_core::global_tables::{GlobalTableRow, Verification};
 use evenkeel_console::regions::{self, link_state, links};
 use evenkeel_model::catalogue::pairing::{Pairings, PeerRegion};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_process::system::now_ms;
+use evenkeel_tasks::TaskSet;
 use serde_json::{Value, json};
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 /// The round-trip time to a region, or why it is unreachable.
 type Probe = Result<Duration, String>;
@@ -64,8 +65,8 @@ async fn probe(client: &Client, pairings: &Pairings) -> Vec<(PeerRegion, Probe)>
             (peer, response)
         }
     };
-    let mut peers = pairings.peers.values().map(ping).collect::<JoinSet<_>>().join_all().await;
-    peers.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
+    let mut peers = pairings.peers.values().map(ping).collect::<TaskSet<_>>().join_all().await;
+    peers.sort_indirect_by(|(a, _), (b, _)| a.name.cmp(&b.name));
     peers
 }
 
@@ -77,12 +78,12 @@ pub async fn retired_authorities(client: &Client, pairings: &Pairings) -> Vec<St
     };
     let (own, mut lines) = (pairings.name().unwrap_or_default(), Vec::new());
     for (peer, trust) in
-        pairings.peers.keys().map(ask).collect::<JoinSet<_>>().join_all().await.into_iter().flatten()
+        pairings.peers.keys().map(ask).collect::<TaskSet<_>>().join_all().await.into_iter().flatten()
     {
         lines.extend(trust.peer_trusts_retired.then(|| trusts_old_ca(&peer, own)));
         lines.extend(trust.caller_trusts_retired.then(|| trusts_old_ca(own, &peer)));
     }
-    lines.sort();
+    lines.sort_indirect();
     lines
 }
 

@@ -8,6 +8,7 @@ use evenkeel_client_core::{Client, Error};
 use evenkeel_model::NodeStatus;
 use evenkeel_model::catalogue::pairing::check_region_name;
 use evenkeel_model::catalogue::stretched::REGION_COUNT;
+use evenkeel_model::cold::CollectByInsert;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -46,7 +47,7 @@ pub fn summary(regions: &[String]) -> String {
 async fn zones(client: &Client) -> Result<Vec<String>, Error> {
     let nodes =
         client.admin().cluster_state().await?.nodes.into_iter().filter(|node| node.life != NodeStatus::Gone);
-    let zones = Vec::from_iter(nodes.map(|node| node.address.zone).collect::<BTreeSet<_>>());
+    let zones = Vec::from_iter(nodes.map(|node| node.address.zone).collect_by_insert::<BTreeSet<_>>());
     if zones.len() != REGION_COUNT {
         let message = format!(
             "a stretched cluster needs exactly three zones, one per region; this one has {}",

@@ -22,9 +22,10 @@ use evenkeel_client_core::{
 use evenkeel_model::catalogue::{
     PartitionRow, SettingsChange, TableFeatures, TableRow, TableStatus, is_hidden,
 };
+use evenkeel_model::cold::{CollectByInsert, SortedMap};
 use evenkeel_model::{Generation, Part, PartitionId, Source, TableId, Timestamp};
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 #[derive(Args, Clone, Debug)]
 pub struct ClusterRestore {
@@ -187,7 +188,7 @@ impl ClusterRestore {
         let time = self.at.unwrap_or(point.time);
         let mut notes =
             if self.at.is_none() { tables_as_of(archive, &mut catalogue, time).await? } else { Vec::new() };
-        let exists: BTreeSet<TableId> = live_tables(&newest).map(|table| table.id).collect();
+        let exists: BTreeSet<TableId> = live_tables(&newest).map(|table| table.id).collect_by_insert();
         let (mut deleted, mut gone) = (BTreeSet::new(), BTreeSet::new());
         for table in live_tables(&catalogue).filter(|table| !exists.contains(&table.id)) {
             deleted.insert(table.id);
@@ -244,7 +245,7 @@ impl ClusterRestore {
         let target = self.target.open(client, &self.cluster, &archive).await?;
         let mut existing = client.tables().await?;
         existing.retain(|table| table.status != TableStatus::Deleting && !is_hidden(&table.name));
-        let existing: BTreeMap<String, TableRow> =
+        let existing: SortedMap<String, TableRow> =
             existing.into_iter().map(|table| (table.name.clone(), table)).collect();
         let due = self.tables_due(client, &archive, &snapshot, &existing).await?;
         eprint(format_args!(
@@ -320,7 +321,7 @@ impl ClusterRestore {
         client: &Client,
         archive: &Archive,
         snapshot: &'a Snapshot,
-        existing: &BTreeMap<String, TableRow>,
+        existing: &SortedMap<String, TableRow>,
     ) -> Result<Vec<PendingTable<'a>>, CommandError> {
         let is_wanted = |table: &&TableRow| {
             let is_named = self.table.as_ref().is_none_or(|name| *name == table.name);

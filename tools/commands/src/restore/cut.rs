@@ -15,6 +15,7 @@ use evenkeel_model::catalogue::features::index_table;
 use evenkeel_model::catalogue::{
     PartitionRow, TableRow, TableStatus, is_hidden, split_table_security_name, table_security_name,
 };
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{PartitionId, TableId, Timestamp};
 use std::collections::BTreeSet;
 
@@ -63,8 +64,8 @@ pub async fn tables_as_of(
 fn merge(newer: &mut Catalogue, then: &Catalogue) -> Vec<String> {
     let active =
         || live_tables(then).filter(|table| table.status == TableStatus::Active && !table.is_importing());
-    let existed: BTreeSet<TableId> = active().map(|table| table.id).collect();
-    let exists: BTreeSet<TableId> = live_tables(newer).map(|table| table.id).collect();
+    let existed: BTreeSet<TableId> = active().map(|table| table.id).collect_by_insert();
+    let exists: BTreeSet<TableId> = live_tables(newer).map(|table| table.id).collect_by_insert();
     let mut notes = Vec::new();
     for TableRow { id, name, .. } in active().filter(|table| !exists.contains(&table.id)) {
         notes.push(if live_tables(newer).any(|table| table.name == *name) {
@@ -89,10 +90,11 @@ fn merge(newer: &mut Catalogue, then: &Catalogue) -> Vec<String> {
 /// Gives an older catalogue the newest credentials, permissions and revocations. Returns a line for each user that is
 /// left out.
 pub(super) fn with_newest_access(then: &mut Catalogue, newest: Catalogue) -> Vec<String> {
-    let names =
-        |catalogue: &Catalogue| catalogue.users.iter().map(|user| user.name.clone()).collect::<BTreeSet<_>>();
+    let names = |catalogue: &Catalogue| {
+        catalogue.users.iter().map(|user| user.name.clone()).collect_by_insert::<BTreeSet<_>>()
+    };
     let (existed, exists) = (names(then), names(&newest));
-    let tables: BTreeSet<TableId> = live_tables(&newest).map(|table| table.id).collect();
+    let tables: BTreeSet<TableId> = live_tables(&newest).map(|table| table.id).collect_by_insert();
     replace_rows(&mut then.security, &newest.security, |row| {
         split_table_security_name(&row.name)
             .is_none_or(|(table, part)| part.ends_with("policy") && tables.contains(&table))

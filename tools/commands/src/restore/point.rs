@@ -18,8 +18,9 @@ use evenkeel_archive::{
 use evenkeel_host::Objects;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus, is_hidden};
+use evenkeel_model::cold::{CollectByInsert, IndirectSort, SortedMap};
 use evenkeel_model::{Part, PartitionId, Source, TableId, Timestamp};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Retention, too, assumes that no transaction stays open for longer.
 const OPEN_NS_MAX: u64 = 3_600_000 * NS_PER_MS;
@@ -41,7 +42,7 @@ pub struct RestorePoint {
     /// Partitions that had items by their watermarks, and whose objects are all gone.
     pub vanished: BTreeSet<PartitionId>,
     /// The partitions of tables with timestamps in the future, each with the later time that stands for `time` in it.
-    pub clocks: BTreeMap<PartitionId, Timestamp>,
+    pub clocks: SortedMap<PartitionId, Timestamp>,
     /// Tables in the future that have no such times. They fail alone: their gaps may have begun long ago.
     pub unsettled: BTreeSet<TableId>,
 }
@@ -106,7 +107,7 @@ impl RestorePoint {
             clocks,
             unsettled,
         };
-        let (mut partitions, mut gaps, mut future) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let (mut partitions, mut gaps, mut future) = (Vec::new(), Vec::new(), SortedMap::new());
         let is_writable = |table: &&TableRow| table.status == TableStatus::Active && !is_hidden(&table.name);
         for table in catalogue.tables.iter().filter(is_writable) {
             let (rows, first) = (catalogue.partitions_of(table.id), partitions.len());
@@ -126,7 +127,7 @@ impl RestorePoint {
             gaps.push((&table.name, spans));
         }
         // In this order, few logs have to be read.
-        partitions.sort_by_key(|partition| partition.closed.max(partition.end));
+        partitions.sort_indirect_by_key(|partition| partition.closed.max(partition.end));
         for Coverage { table, folder, closed, end, .. } in partitions {
             point.newest = point.newest.max(end);
             if closed.max(end) < watermarks.since && !watermarks.partitions.contains_key(&folder.partition) {
@@ -148,7 +149,7 @@ impl RestorePoint {
         if point.time == complete && future.values().all(is_settled) {
             point.clocks = future.into_values().flat_map(|table| table.clocks).collect();
         } else {
-            point.unsettled = future.into_keys().collect();
+            point.unsettled = future.into_keys().collect_by_insert();
         }
         point.time.0 -= point.time.0 % 1000;
         Ok(point)
@@ -276,7 +277,7 @@ async fn gaps_of(archive: &Archive, table: TableId) -> Result<Vec<Span>, Rebuild
 pub async fn check_resolved(archive: &Archive, parts: &[Part], time: Timestamp) -> Result<(), CommandError> {
     let Some(first) = parts.first() else { return Ok(()) };
     let watermarks = unless_damaged(Watermarks::read(&archive.store, first.source.cluster).await)?.flatten();
-    let watermarks = &watermarks.unwrap_or(Watermarks { since: time, partitions: [].into() });
+    let watermarks = &watermarks.unwrap_or(Watermarks { since: time, partitions: SortedMap::new() });
     let scans = parts.iter().map(|part| async move {
         let Coverage { folder, closed, end, .. } =
             coverage(archive, watermarks, "", (&part.source).into()).await?;

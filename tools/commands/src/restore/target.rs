@@ -13,8 +13,8 @@ use evenkeel_archive_encryption::Keyring;
 use evenkeel_client_core::{Client, CoreArchive, encryption};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::{ClusterId, TableId};
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -112,7 +112,8 @@ impl Target<'_> {
         let folder = names::table_folder(cluster, table);
         let mut missing = list_all(&self.source.store, &folder).await?;
         let present = list_all(store, &folder).await?;
-        let present: BTreeSet<&str> = present.iter().map(|object| names::split_key(&object.name).0).collect();
+        let present: SortedSet<&str> =
+            present.iter().map(|object| names::split_key(&object.name).0).collect();
         missing.retain(|object| !present.contains(names::split_key(&object.name).0));
         let is_encrypted = |object: &ObjectInfo| names::split_key(&object.name).1.is_some();
         if !self.allows_plaintext && missing.iter().any(is_encrypted) && !store.encrypts().await? {
@@ -158,9 +159,9 @@ impl Target<'_> {
         })?;
         let folder = names::backups(cluster);
         let present = list_all(&self.store, &folder).await?;
-        let present: BTreeSet<_> = present.iter().filter_map(|object| names::job_in(&object.name)).collect();
+        let present: SortedSet<_> = present.iter().filter_map(|object| names::job_in(&object.name)).collect();
         backups.retain(|found| !present.contains(&found.backup.id));
-        let mut copied = BTreeSet::new();
+        let mut copied = SortedSet::new();
         for StoredBackup { backup, table, cluster } in &backups {
             if copied.insert((*cluster, table.id)) {
                 self.copy_table(*cluster, table.id).await?;

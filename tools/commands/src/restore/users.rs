@@ -8,7 +8,7 @@ use crate::user::{NoKeyFile, is_key_of, read_key_file, wrong_key_file};
 use clap::Args;
 use evenkeel_client_core::{Client, NewAccessKey, UserAction, UserSettings};
 use evenkeel_model::catalogue::UserRow;
-use std::collections::BTreeSet;
+use evenkeel_model::cold::SortedSet;
 use std::path::{Path, PathBuf};
 
 /// Whether users are copied, and how their secrets are checked.
@@ -34,7 +34,7 @@ impl UserArguments {
             return Ok(Vec::new());
         }
         let present = client.admin().users().await?;
-        let names: BTreeSet<&String> = present.iter().map(|user| &user.name).collect();
+        let names: SortedSet<&String> = present.iter().map(|user| &user.name).collect();
         let due: Vec<UserRow> =
             catalogue.users.iter().filter(|user| !names.contains(&user.name)).cloned().collect();
         if due.is_empty() {

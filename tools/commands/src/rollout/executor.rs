@@ -10,7 +10,7 @@ use evenkeel_canary::CanaryHandle;
 use evenkeel_client_core::Client;
 use evenkeel_client_core::health::{self, ClusterHealth};
 use evenkeel_machines::Machine;
-use std::collections::HashMap;
+use evenkeel_model::cold::SortedMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -41,7 +41,7 @@ pub struct Executor<D> {
     touched: Vec<Machine>,
     /// When the last batch started, and all routers' counters before it.
     since: Instant,
-    counted: HashMap<String, Option<RouterCounts>>,
+    counted: SortedMap<String, Option<RouterCounts>>,
 }
 
 impl<D: Driver> Executor<D> {
@@ -52,7 +52,7 @@ impl<D: Driver> Executor<D> {
         canary: CanaryHandle,
         interrupted: watch::Sender<bool>,
     ) -> Self {
-        let (touched, since, counted) = (Vec::new(), Instant::now(), HashMap::new());
+        let (touched, since, counted) = (Vec::new(), Instant::now(), SortedMap::new());
         Executor { driver, max_wait, client, canary, interrupted, touched, since, counted }
     }
 
@@ -230,7 +230,7 @@ impl<D: Driver> Executor<D> {
     }
 
     /// Each machine's router counters.
-    async fn count(&self) -> Result<HashMap<String, Option<RouterCounts>>, String> {
+    async fn count(&self) -> Result<SortedMap<String, Option<RouterCounts>>, String> {
         let with_router = self.driver.machines().iter().filter(|machine| machine.has_router());
         let with_router: Vec<Machine> = with_router.cloned().collect();
         let shown = self.driver.router_metrics(&with_router).await?;

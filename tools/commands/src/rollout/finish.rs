@@ -7,6 +7,7 @@ use crate::output::announce;
 use crate::security::enforce_after_upgrade;
 use crate::versions;
 use evenkeel_client_core::{Adoption, Client, ClientConfig, Error};
+use evenkeel_model::cold::CollectByInsert;
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -51,7 +52,8 @@ async fn finish(client: &Client) -> Result<(), CommandError> {
 
 /// Success means that the rollout is complete, even if both releases have the same formats.
 fn check_one_release<'a>(programs: impl Iterator<Item = &'a str>) -> Result<(), String> {
-    let releases: BTreeSet<&str> = programs.filter_map(|program| program.split('+').next()).collect();
+    let releases: BTreeSet<&str> =
+        programs.filter_map(|program| program.split('+').next()).collect_by_insert();
     if releases.len() <= 1 {
         return Ok(());
     }

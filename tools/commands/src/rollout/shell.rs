@@ -6,10 +6,10 @@ use super::{Packages, commands, plain_http};
 use crate::error::CommandError;
 use crate::output::announce;
 use evenkeel_machines::{Action, Fleet, FleetError, Machine};
+use evenkeel_tasks::TaskSet;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 /// Timeout of read-only commands.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -119,7 +119,7 @@ impl Shell {
         input: Option<&Path>,
         within: Duration,
     ) -> Result<Vec<(Machine, String)>, String> {
-        let mut in_flight = JoinSet::new();
+        let mut in_flight = TaskSet::default();
         for machine in machines.iter().cloned() {
             let (fleet, input) = (self.fleet.clone(), input.map(Path::to_owned));
             in_flight.spawn(async move {

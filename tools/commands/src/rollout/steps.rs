@@ -1,6 +1,7 @@
 //! The rollout state machine, without I/O or clocks.
 
 use evenkeel_machines::Machine;
+use evenkeel_model::cold::IndirectSort;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -56,7 +57,7 @@ impl Steps {
     pub fn new(machines: &[Machine], from: Option<&str>, at_once: usize, watch: Duration) -> Option<Steps> {
         let mut machines = machines.to_vec();
         // The stable sort keeps the order within a zone.
-        machines.sort_by(|one, other| one.zone.cmp(&other.zone));
+        machines.sort_indirect_by(|one, other| one.zone.cmp(&other.zone));
         let first = match from {
             Some(host) => machines.iter().position(|machine| machine.host == host)?,
             None => 0,

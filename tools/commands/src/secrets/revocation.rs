@@ -9,12 +9,12 @@ use evenkeel_client_core::{Client, ClientFile, TlsFiles};
 use evenkeel_local::bundles::{BundleError, Bundles, has_role, overwrite};
 use evenkeel_machines::Machine;
 use evenkeel_model::catalogue::SecurityRow;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::text::date::rfc3339;
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::{UnusableCertificate, check};
 use evenkeel_trust::{Credentials, Fingerprint, REVOKED_PREFIX};
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -160,7 +160,7 @@ async fn confirm(
 }
 
 /// The catalogue's revocations.
-pub(super) async fn revoked(client: &Client) -> Result<BTreeMap<Fingerprint, SecurityRow>, CommandError> {
+pub(super) async fn revoked(client: &Client) -> Result<SortedMap<Fingerprint, SecurityRow>, CommandError> {
     let rows = client.security_rows().await?;
     let entry = |row: &SecurityRow| Some((row.name[REVOKED_PREFIX.len()..].parse().ok()?, row.clone()));
     Ok(rows.with_prefix(REVOKED_PREFIX).filter_map(entry).collect())

@@ -13,8 +13,10 @@ use serde_json::json;
 /// Contacts each node, and prints the result.
 pub fn report(cluster: &ClusterArguments, output: Output) -> Result<(), CommandError> {
     let runtime = waiting_runtime().context(SETUP)?;
-    let outage =
-        Outage::new(runtime.block_on(probe(&ClientConfig::from_file(cluster.file())?.for_operator()))?);
+    let outage = Outage::new(evenkeel_tasks::block_on(
+        &runtime,
+        probe(&ClientConfig::from_file(cluster.file())?.for_operator()),
+    )?);
     let check = check::as_json(&[Reason { kind: "unavailable", message: outage.summary.clone() }]);
     match output {
         Output::Table => Ok(print(&text(&outage))?),

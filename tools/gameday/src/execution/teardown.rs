@@ -8,10 +8,11 @@ use crate::report::{InjectedFault, Observations};
 use evenkeel_availability::{DAY_S, GAMEDAY_TABLE};
 use evenkeel_client_core::{AvailabilityRecord, Error, EventKind, now_s};
 use evenkeel_history::{Consistency, Outcome, Request};
+use evenkeel_model::cold::IndirectSort;
+use evenkeel_tasks::Task;
 use std::mem::take;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// Timeout for all partitions to have three in-sync replicas.
@@ -99,8 +100,8 @@ impl Execution<'_> {
     pub async fn end(mut self) -> Observations {
         // The clients are still running if recovery was skipped.
         self.record.stop();
-        self.clients.iter().for_each(JoinHandle::abort);
-        self.monitors.iter().for_each(JoinHandle::abort);
+        self.clients.iter().for_each(Task::abort);
+        self.monitors.iter().for_each(Task::abort);
         for monitors in take(&mut self.monitors) {
             // Wait for the cancelled task to release the canary.
             let _ = monitors.await;
@@ -170,7 +171,7 @@ impl Execution<'_> {
         self.seen.buckets = self.watch.buckets.take();
         self.seen.buckets.add_clients(&self.record.observed.borrow());
         let mut successes = self.record.successes.take();
-        successes.sort_by_key(|success| success.at);
+        successes.sort_indirect_by_key(|success| success.at);
         let span = |one: &InjectedFault| Span { from: one.from, until: one.until, text: one.text.clone() };
         let faults: Vec<Span> = self.seen.injected.iter().map(span).collect();
         let partitions = self.record.ranges.count();

@@ -2,6 +2,7 @@
 
 use super::transport::{is_aws, parse_endpoint};
 use crate::error::{Error, Result};
+use evenkeel_model::cold::CollectByInsert;
 use reqwest::Url;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -23,7 +24,7 @@ impl Profile {
         let variables = std::env::vars_os();
         let variables =
             variables.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        Profile::load_in(name, variables.collect())
+        Profile::load_in(name, variables.collect_by_insert())
     }
 
     pub fn load_in(name: Option<&str>, environment: Settings) -> Result<Profile> {

@@ -3,7 +3,7 @@
 //! One side adds its items' digests and the other subtracts them, in buckets by key hash. Each bucket also logs its
 //! entries to a temporary file, which is read only if its sum is not zero. A large one is divided again.
 
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
 use std::path::Path;
@@ -50,7 +50,7 @@ impl<'a> Buckets<'a> {
         let mut file = file.into_inner()?;
         let large = file.stream_position()? > LOADED_BYTES_MAX;
         let mut parts = large.then(|| Buckets::at_depth(self.directory, depth + 1)).transpose()?;
-        let mut sums = BTreeMap::<String, u128>::new();
+        let mut sums = SortedMap::<String, u128>::new();
         file.rewind()?;
         for (index, line) in BufReader::new(file).lines().enumerate() {
             let line = line?;

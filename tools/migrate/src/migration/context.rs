@@ -8,6 +8,7 @@ use crate::api::{Api, Profile, text};
 use crate::checkpoints::{Checkpoints, TABLE_DEFAULT};
 use crate::error::{Error, Result};
 use evenkeel_availability::{CANARY_TABLE, GAMEDAY_TABLE};
+use evenkeel_model::cold::CollectByInsert;
 use serde_json::json;
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -63,7 +64,7 @@ impl<'a> Context<'a> {
     }
 
     pub(crate) async fn table_names(&self) -> Result<BTreeSet<String>> {
-        let mut names: BTreeSet<String> = self.arguments.tables.iter().cloned().collect();
+        let mut names: BTreeSet<String> = self.arguments.tables.iter().cloned().collect_by_insert();
         if let Some(name) = names.get(&self.arguments.checkpoint_table) {
             return Err(Error::Precondition(format!(
                 "{name} is the checkpoint table, and cannot be migrated"

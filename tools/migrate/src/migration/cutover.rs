@@ -14,7 +14,7 @@ use super::verify;
 use crate::api::stream_label;
 use crate::error::{Error, Result};
 use crate::lease::token;
-use futures_util::future::join_all;
+use evenkeel_host::join;
 use std::time::Duration;
 
 /// How long one setting may delay the exit.
@@ -48,7 +48,7 @@ pub(super) async fn commit(context: &Context<'_>, jobs: &[Job<'_>]) -> Result {
         job.claim.lease.valid().await;
         context.checkpoints(&context.target, &job.target.name).put(RECORD, &record).await?;
     }
-    join_all(jobs.iter().map(|job| job.claim.lease.valid())).await;
+    join::all(jobs.iter().map(|job| job.claim.lease.valid())).await;
     Record::commit(context.checkpoints(&context.target, ""), commit).await?;
     move_settings(context, jobs.iter().map(|job| &job.claim.plan)).await?;
     context.progress.print(&format!("cut over: point the applications and stream consumers at {}", api.name));

@@ -9,7 +9,7 @@ use super::settings::set_ttl;
 use super::state::State;
 use crate::api::{enabled_stream, stream_label};
 use crate::error::{Error, Result};
-use futures_util::future::{join_all, try_join_all};
+use evenkeel_host::join;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -35,12 +35,12 @@ pub(super) async fn drain(context: &Context<'_>, jobs: &[Job<'_>]) -> Result {
     loop {
         context.progress.print(&format!("waiting for {period} without writes on the source"));
         let (round, round_ms) = (Round::begin(jobs), context.source.api.now_ms());
-        join_all(jobs.iter().map(|job| job.poll_stream(options.quiet_period))).await;
+        join::all(jobs.iter().map(|job| job.poll_stream(options.quiet_period))).await;
         if round.is_quiet() {
             compare(context, jobs, is_compared).await?;
             is_compared = true;
-            try_join_all(jobs.iter().map(Job::check_stream)).await?;
-            join_all(jobs.iter().map(Job::catch_up)).await;
+            join::try_all(jobs.iter().map(Job::check_stream)).await?;
+            join::all(jobs.iter().map(Job::catch_up)).await;
             if let Some(job) = round.written_since(round_ms) {
                 return Err(still_written(&job.source.name));
             }
@@ -92,7 +92,7 @@ impl<'a> Round<'a> {
 async fn compare(context: &Context<'_>, jobs: &[Job<'_>], is_compared: bool) -> Result {
     let closes = context.arguments.cutover.close_stream;
     if closes && !is_compared {
-        try_join_all(jobs.iter().map(close_stream)).await?;
+        join::try_all(jobs.iter().map(close_stream)).await?;
     }
     for job in jobs {
         // What needed a repair may be the work of a writer that the stream does not show.

@@ -9,7 +9,8 @@ use super::table::{Table, Writer, put_request};
 use super::verify::Verifier;
 use crate::error::{Error, Result};
 use crate::reader::Reader;
-use futures_util::future::try_join_all;
+use evenkeel_host::join;
+use evenkeel_model::cold::IndirectSort;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::sync::Arc;
@@ -142,7 +143,7 @@ impl<'a> Job<'a> {
             return Ok(());
         }
         let began = Instant::now();
-        try_join_all((0..segments.len()).map(|index| self.copy_segment(index, segments.len()))).await?;
+        join::try_all((0..segments.len()).map(|index| self.copy_segment(index, segments.len()))).await?;
         // Once the replay has begun, no page may be copied again.
         self.checkpoint().await?;
         let items = self.state.borrow().copied_items - before;
@@ -198,7 +199,7 @@ impl<'a> Job<'a> {
                 let next;
                 (keys, next) = self.on_disk(self.recheck.read(Extent { start, end }))?;
                 self.rechecked.set(next);
-                keys.sort_unstable();
+                keys.sort_indirect();
                 keys.dedup();
             }
             count += keys.len();
@@ -225,7 +226,7 @@ impl<'a> Job<'a> {
         }
         let spools = [(self.changes.clone(), state.changes), (self.recheck.clone(), state.recheck)];
         let directory = self.claim.directory.clone();
-        let store = tokio::task::spawn_blocking(move || {
+        let store = evenkeel_tasks::spawn_blocking(move || {
             spools.iter().try_for_each(|(spool, extent)| spool.sync(extent.end))?;
             state.store(&directory)?;
             *stored = state;

@@ -3,6 +3,7 @@
 //! A Deny must apply there whatever the target calls itself, so it gets the target's names. Whoever is granted access keeps
 //! the source's account: only the operator can say that the target's users of those names are the same.
 
+use evenkeel_model::cold::IndirectSort;
 use serde_json::Value;
 
 const REGION: usize = 3;
@@ -30,7 +31,7 @@ pub fn is_equivalent(one: &str, other: &str) -> bool {
             Value::Array(mut list) if list.len() == 1 => normal(list.remove(0)),
             Value::Array(list) => {
                 let mut list: Vec<Value> = list.into_iter().map(normal).collect();
-                list.sort_by_cached_key(Value::to_string);
+                list.sort_indirect_by_key(Value::to_string);
                 list.into()
             }
             Value::Object(members) => {

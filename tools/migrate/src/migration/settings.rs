@@ -2,6 +2,7 @@
 
 use crate::api::{Api, elements, enabled_stream, text};
 use crate::error::{Error, Result};
+use evenkeel_model::cold::CollectByInsert;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -132,7 +133,8 @@ impl Settings {
 pub fn incompatibility(source: &Value, target: &Value) -> Option<String> {
     let shape = |table: &Value, part: &Value| {
         let projection = &part["Projection"];
-        let included: BTreeSet<&str> = elements(&projection["NonKeyAttributes"]).iter().map(text).collect();
+        let included: BTreeSet<&str> =
+            elements(&projection["NonKeyAttributes"]).iter().map(text).collect_by_insert();
         json!([
             pick(part, &["KeySchema", "VectorAttribute", "Dimensions", "DistanceFunction"]),
             elements(&part["SearchSchema"]).iter().find(|key| key["SearchSchemaElementType"] == "HASH"),
@@ -230,7 +232,7 @@ fn definitions<'a>(table: &Value, parts: impl Iterator<Item = &'a Value>) -> Val
     let names: BTreeSet<&str> = parts
         .flat_map(|part| elements(&part["KeySchema"]).iter().chain(elements(&part["SearchSchema"])))
         .map(|key| text(&key["AttributeName"]))
-        .collect();
+        .collect_by_insert();
     let all = elements(&table["AttributeDefinitions"]);
     names
         .into_iter()

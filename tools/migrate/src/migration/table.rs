@@ -4,8 +4,9 @@ use super::item::{canonical, digest};
 use crate::api::{Api, elements, text};
 use crate::error::{Error, Result};
 use crate::pacing::{RateLimit, Retrier};
+use evenkeel_host::join;
 use evenkeel_json::{Raw, with_items};
-use futures_util::future::try_join_all;
+use evenkeel_model::cold::CollectByInsert;
 use serde::de::Error as _;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -59,7 +60,7 @@ pub struct Page {
 impl Page {
     fn decode(response: &[u8]) -> serde_json::Result<Page> {
         let text = str::from_utf8(response).map_err(serde_json::Error::custom)?;
-        let members = BTreeMap::from_iter(Raw::new(text)?.members()?);
+        let members: BTreeMap<_, _> = Raw::new(text)?.members()?.into_iter().collect_by_insert();
         let items = members.get("Items").ok_or_else(|| serde_json::Error::missing_field("Items"))?;
         let key = members.get("LastEvaluatedKey").map_or("null", |key| key.get());
         Ok(Page {
@@ -137,7 +138,7 @@ impl<'a> Table<'a> {
                 }
             }
         };
-        Ok(try_join_all((0..*segments).map(&scan_segment)).await?.into_iter().sum())
+        Ok(join::try_all((0..*segments).map(&scan_segment)).await?.into_iter().sum())
     }
 
     pub async fn is_empty(&self) -> Result<bool> {
@@ -180,7 +181,7 @@ impl<'a> Table<'a> {
             }
             process(batch, found).await
         };
-        try_join_all(keys.chunks(BATCH_ITEMS_MAX).map(&read_batch)).await
+        join::try_all(keys.chunks(BATCH_ITEMS_MAX).map(&read_batch)).await
     }
 
     /// The digest of each key's item.
@@ -201,7 +202,7 @@ impl<'a> Table<'a> {
                 (start, bytes) = (end, 0);
             }
         }
-        try_join_all(batches).await.map(drop)
+        join::try_all(batches).await.map(drop)
     }
 
     /// Like [`Table::write`], within the rate limit. For writes that no read has paced.
@@ -212,7 +213,7 @@ impl<'a> Table<'a> {
             rate.take(requests.len()).await;
             self.write(requests, writer).await
         };
-        try_join_all(requests.chunks(size).map(&write)).await.map(drop)
+        join::try_all(requests.chunks(size).map(&write)).await.map(drop)
     }
 
     async fn write_batch(&self, requests: &[String], writer: &impl Writer) -> Result {

@@ -10,9 +10,10 @@ use crate::limits::{PARTITIONS_AT_ONCE, SAMPLE_TIMEOUT, WATERMARK_RETENTION};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::backoff::Backoff;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Generation, PartitionId, ShardAddr, Timestamp};
 use evenkeel_partition::{FUTURE_AFTER_NS, Partition};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -39,9 +40,9 @@ struct Publisher<D: Disk, R: Runtime> {
     /// The partitions that were sampled in this interval.
     sampled: BTreeSet<PartitionId>,
     /// The oldest and the newest sample that await upload. The oldest ensures progress with a slow store.
-    pending: BTreeMap<(PartitionId, Generation), Vec<Watermark>>,
+    pending: SortedMap<(PartitionId, Generation), Vec<Watermark>>,
     /// The partitions led here whose timestamps are in the future, and whose gap is stored.
-    future: BTreeMap<PartitionId, FutureClock>,
+    future: SortedMap<PartitionId, FutureClock>,
     /// The monotonic and the wall clock at the previous scan.
     clocks_ns: (u64, u64),
 }

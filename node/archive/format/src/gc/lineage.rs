@@ -7,8 +7,9 @@ use super::retained::Object;
 use crate::mutants;
 use crate::names::parent_in;
 use evenkeel_host::{Mutant, ObjectInfo};
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use evenkeel_model::{PartitionId, Timestamp};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A partition's state, derived from its object names.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,9 +28,9 @@ struct Member {
 /// The partitions of a table.
 #[derive(Debug, Default)]
 pub(super) struct Lineage {
-    members: BTreeMap<PartitionId, Member>,
+    members: SortedMap<PartitionId, Member>,
     /// The children of each split partition, from their parent markers.
-    children: BTreeMap<PartitionId, Vec<PartitionId>>,
+    children: SortedMap<PartitionId, Vec<PartitionId>>,
 }
 
 impl Lineage {
@@ -128,5 +129,5 @@ pub(crate) struct Times {
     /// Every time from here on.
     pub from: Timestamp,
     /// These too.
-    pub moments: BTreeSet<Timestamp>,
+    pub moments: SortedSet<Timestamp>,
 }

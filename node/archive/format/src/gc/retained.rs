@@ -10,9 +10,9 @@ use super::lineage::Times;
 use crate::limits::{PARTS_TTL, REPLACED_TTL};
 use crate::names::{Folder, LogName, PartName, SnapshotName};
 use evenkeel_host::ObjectInfo;
+use evenkeel_model::cold::{IndirectSort, SortedSet};
 use evenkeel_model::{Slot, Timestamp};
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Upper bound on how long a transaction stays open. Entries this far past a restore point are kept to resolve it.
@@ -47,7 +47,7 @@ impl Object {
 /// A partition's retention set.
 pub(super) struct RetainedObjects {
     /// Slot and writer of each snapshot.
-    bases: BTreeSet<(Slot, u64)>,
+    bases: SortedSet<(Slot, u64)>,
     /// First and last slot of each needed range.
     spans: Vec<(Slot, Slot)>,
     now_ms: u64,
@@ -63,7 +63,7 @@ impl RetainedObjects {
                 _ => {}
             }
         }
-        bases.sort_by_key(|base| Reverse((base.slot, base.is_verified)));
+        bases.sort_indirect_by_key(|base| Reverse((base.slot, base.is_verified)));
         let end = |time: &Timestamp| {
             let is_later = |log: &&LogName| time.0.saturating_add(OPEN_NS_MAX) < log.time.0;
             logs.iter().filter(is_later).map(|log| log.last).min().unwrap_or(Slot(u64::MAX))

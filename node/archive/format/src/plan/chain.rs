@@ -7,10 +7,10 @@ use super::Plan;
 use crate::names::{Folder, LogName, SnapshotName};
 use crate::request::RebuildLimit;
 use evenkeel_host::ObjectInfo;
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use evenkeel_model::log::Position;
 use evenkeel_model::{Slot, Timestamp};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// An entry (slot, checksum) and a log that has a different entry in that slot.
@@ -48,7 +48,7 @@ pub(super) struct Names {
 pub(super) struct Chains<'a> {
     names: &'a Names,
     until: RebuildLimit,
-    steps: BTreeMap<ChainPosition, Step>,
+    steps: SortedMap<ChainPosition, Step>,
 }
 
 impl Names {
@@ -61,10 +61,11 @@ impl Names {
 
     /// The positions reachable from the end of a plan. Except for the start, positions that satisfy the target are not
     /// expanded.
-    pub fn chains(&self, plan: &Plan, until: RebuildLimit, divergent: &BTreeSet<Junction>) -> Chains<'_> {
+    pub fn chains(&self, plan: &Plan, until: RebuildLimit, divergent: &SortedSet<Junction>) -> Chains<'_> {
         let begin = (plan.end.slot, plan.end.checksum, false);
         let step = Step { cost: (0, 0), time: plan.time, from: None };
-        let mut chains = Chains { names: self, until, steps: BTreeMap::from([(begin, step)]) };
+        let mut chains = Chains { names: self, until, steps: SortedMap::new() };
+        chains.steps.insert(begin, step);
         let mut at = begin;
         loop {
             let step = chains.steps[&at];
@@ -85,8 +86,8 @@ impl Names {
         &self,
         at: ChainPosition,
         step: Step,
-        divergent: &BTreeSet<Junction>,
-        steps: &mut BTreeMap<ChainPosition, Step>,
+        divergent: &SortedSet<Junction>,
+        steps: &mut SortedMap<ChainPosition, Step>,
     ) {
         let (slot, checksum, _) = at;
         let from = self.logs.partition_point(|log| log.name.last < slot);

@@ -6,6 +6,7 @@
 
 use crate::local_buckets::AccessKind;
 use evenkeel_model::Units;
+use evenkeel_model::cold::IndirectSort;
 use rustc_hash::FxHashMap;
 
 /// A requester that has not reported for this long loses its share.
@@ -114,7 +115,7 @@ impl Requesters {
 
 /// The cap at which `demands` add up to `total`, which is less than their sum.
 fn fair_cap(total: i64, mut demands: Vec<i64>) -> i64 {
-    demands.sort_unstable();
+    demands.sort_indirect();
     let mut rest = total;
     for (at, &demand) in demands.iter().enumerate() {
         let part = rest / divisor(demands.len() - at);

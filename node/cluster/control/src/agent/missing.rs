@@ -12,14 +12,14 @@ use crate::agent::reconfiguration::{Change, Reconfigurator};
 use crate::limits::{MEMBER_CHECK_TIMEOUT, MISSING_AFTER, ORPHANS_AT_ONCE};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, Slot};
 use evenkeel_partition::Partition;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Lagging followers of locally led groups, at most one per group.
 #[derive(Default)]
-pub(crate) struct LaggingFollowers(BTreeMap<PartitionId, LaggingFollower>);
+pub(crate) struct LaggingFollowers(SortedMap<PartitionId, LaggingFollower>);
 
 struct LaggingFollower {
     descriptor: ReplicaDescriptor,

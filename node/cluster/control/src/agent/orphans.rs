@@ -25,10 +25,11 @@ use crate::mutants;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_model::{Generation, MemberKind, PartitionId, ReplicaDescriptor};
 use evenkeel_partition::{CreateError, Job, Partition, Redirect, Shard};
 use evenkeel_wire::message::{PartitionState, TakeBack};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::HashSet;
 use std::rc::Rc;
 
 /// A group's verdict on a possible orphan.
@@ -100,9 +101,9 @@ pub async fn clean_up_orphans<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigu
 #[derive(Default)]
 struct OrphanCandidates {
     /// When each became a candidate.
-    since_ns: HashMap<PartitionId, u64>,
+    since_ns: SortedMap<PartitionId, u64>,
     /// Candidates that the shard itself does not detect.
-    deserted: BTreeMap<PartitionId, Generation>,
+    deserted: SortedMap<PartitionId, Generation>,
 }
 
 impl OrphanCandidates {
@@ -199,7 +200,7 @@ async fn learn_membership<D: Disk, R: Runtime>(
 fn known<D: Disk, R: Runtime>(partition: &Partition<D, R>) -> Vec<ReplicaDescriptor> {
     let Redirect { leader, members } = partition.redirect();
     let mut known: Vec<ReplicaDescriptor> = members.descriptors().collect();
-    known.sort_by_key(|descriptor| Some(descriptor.member) != leader);
+    known.sort_indirect_by_key(|descriptor| Some(descriptor.member) != leader);
     known
 }
 

@@ -23,6 +23,7 @@ use crate::members::{CallError, Members};
 use crate::nodes::Nodes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::backoff::Backoff;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{
     Generation, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, Slot,
     encode_item,
@@ -33,7 +34,6 @@ use evenkeel_wire::message::{
     ClusterMap, CreatePartition, DropPartition, GrowGroup, PartitionState, PassLead, ReplaceMember,
 };
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::rc::Rc;
 use tokio::sync::Notify;
 
@@ -85,7 +85,7 @@ struct ActiveChange {
 }
 
 /// At most one shard address per group, with its expiry time.
-type ExpiringAddresses = RefCell<HashMap<PartitionId, (ShardAddr, u64)>>;
+type ExpiringAddresses = RefCell<SortedMap<PartitionId, (ShardAddr, u64)>>;
 
 /// Runs the membership changes of the groups led by one shard.
 pub struct Reconfigurator<D: Disk, R: Runtime> {
@@ -94,13 +94,13 @@ pub struct Reconfigurator<D: Disk, R: Runtime> {
     pub(crate) members: Rc<dyn Members>,
     pub(crate) nodes: Rc<Nodes>,
     pub(crate) own: ShardAddr,
-    in_flight: RefCell<HashMap<PartitionId, ActiveChange>>,
+    in_flight: RefCell<SortedMap<PartitionId, ActiveChange>>,
     begun: Cell<u64>,
     /// The number of changes in progress.
     working: Cell<usize>,
     closing: Cell<bool>,
     /// Nodes where creating a replica recently failed, and until when they are avoided.
-    avoided: RefCell<HashMap<NodeId, u64>>,
+    avoided: RefCell<SortedMap<NodeId, u64>>,
     /// Shards whose orphans must be readmitted early, with the deadline.
     returning: ExpiringAddresses,
     /// The same shards, and until when log replicas do not wait for these orphans again. Cleared on readmission.
@@ -663,7 +663,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
 }
 
 /// The number of log replicas being created.
-fn log_replica_count(in_flight: &HashMap<PartitionId, ActiveChange>) -> usize {
+fn log_replica_count(in_flight: &SortedMap<PartitionId, ActiveChange>) -> usize {
     in_flight.values().filter(|other| other.failure.is_none() && other.change.is_urgent()).count()
 }
 

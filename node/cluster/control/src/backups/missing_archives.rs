@@ -10,6 +10,7 @@ use crate::state::recoveries::MissingArchives;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
 use evenkeel_wire::phrase::lacks_archive;
 use std::time::Duration;
@@ -39,7 +40,7 @@ impl BackupController<'_> {
             matches!(state, Some(Err(CallError::Refused { message, .. })) if lacks_archive(message))
         });
         let mut lacking: Vec<NodeId> = lacking.map(|(at, _)| at.node).collect();
-        lacking.sort_unstable();
+        lacking.sort_indirect();
         lacking
     }
 

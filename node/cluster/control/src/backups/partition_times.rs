@@ -5,12 +5,12 @@
 
 use evenkeel_model::PartitionId;
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_wire::message::ArchiveProgress;
-use std::collections::BTreeMap;
 
 /// What the surveys of one tenure have found out about each partition.
 #[derive(Default)]
-pub(super) struct PartitionTimes(BTreeMap<PartitionId, Times>);
+pub(super) struct PartitionTimes(SortedMap<PartitionId, Times>);
 
 /// All in Unix milliseconds.
 #[derive(Clone, Copy, Default)]

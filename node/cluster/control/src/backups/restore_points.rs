@@ -12,10 +12,10 @@ use crate::table_spec::validation::table_name;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{ClusterId, Part, Source, Timestamp, encode_item};
 use evenkeel_wire::message::{ArchiveUpTo, TableRestorePoint};
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How far in the future a requested time may be: closing it moves the partitions' clocks there.
@@ -23,7 +23,7 @@ const AHEAD_MAX: Duration = Duration::from_secs(1);
 
 /// The parts of a restore point, by lower bound.
 #[derive(Default)]
-struct RestorePoint(BTreeMap<Vec<u8>, Part>);
+struct RestorePoint(SortedMap<Vec<u8>, Part>);
 
 impl RestorePoint {
     /// Whether a partition's key range is already covered.

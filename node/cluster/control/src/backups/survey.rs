@@ -21,12 +21,13 @@ use crate::state::reports::KnownNode;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::{at_most, unless};
 use evenkeel_model::catalogue::{TableRow, TableStatus, is_hidden};
+use evenkeel_model::cold::{CollectByInsert, SortedMap, SortedSet};
 use evenkeel_model::{NodeId, NodeStatus, PartitionId, ShardAddr, ShardId, TableId};
 use evenkeel_wire::drain::archive_gap_setting;
 use evenkeel_wire::message::{
     ArchiveHole, ArchiveProgress, HoleSearch, Restorable, RestorableTable, SurveyArchive,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// What one survey passes on to the next.
@@ -35,7 +36,7 @@ struct Surveyor {
     timeline: TimelineChoice,
     times: PartitionTimes,
     holes: Vec<(ArchiveHole, HoleSearch)>,
-    flushed_drains: BTreeSet<(NodeId, u64)>,
+    flushed_drains: SortedSet<(NodeId, u64)>,
 }
 
 /// A shard's response to a survey.
@@ -66,9 +67,9 @@ impl Responses {
 
     /// The holes for the next survey, with what this one has found out about those in `searched`.
     fn holes(&self, searched: &[(ArchiveHole, HoleSearch)]) -> Vec<(ArchiveHole, HoleSearch)> {
-        let searched: BTreeSet<&ArchiveHole> = searched.iter().map(|(hole, _)| hole).collect();
-        let held: BTreeSet<&ArchiveHole> = self.all().flat_map(|progress| &progress.held).collect();
-        let holes: BTreeSet<&ArchiveHole> = self.all().flat_map(|progress| &progress.holes).collect();
+        let searched: SortedSet<&ArchiveHole> = searched.iter().map(|(hole, _)| hole).collect();
+        let held: SortedSet<&ArchiveHole> = self.all().flat_map(|progress| &progress.held).collect();
+        let holes: SortedSet<&ArchiveHole> = self.all().flat_map(|progress| &progress.holes).collect();
         let is_complete = self.silent.is_empty() && self.unreported_ms.is_none();
         let result = |hole: &ArchiveHole| {
             if held.contains(hole) {
@@ -156,12 +157,13 @@ impl BackupController<'_> {
     }
 
     /// The draining nodes that have no replica left, but may have entries to upload, each with the start of its drain.
-    async fn leaving_nodes(self, surveyor: &mut Surveyor) -> Result<BTreeMap<NodeId, u64>, ControlError> {
+    async fn leaving_nodes(self, surveyor: &mut Surveyor) -> Result<SortedMap<NodeId, u64>, ControlError> {
         let mut draining = self.reports.nodes(self.runtime.now_ns());
         draining.retain(|node| node.status == NodeStatus::Draining);
-        let drains: BTreeSet<_> = draining.iter().map(|node| (node.row.id, node.row.since_ms)).collect();
+        let drains: BTreeSet<_> =
+            draining.iter().map(|node| (node.row.id, node.row.since_ms)).collect_by_insert();
         surveyor.flushed_drains.retain(|drain| drains.contains(drain));
-        let mut leaving = BTreeMap::new();
+        let mut leaving = SortedMap::new();
         for drain @ (node, since_ms) in drains {
             if surveyor.flushed_drains.contains(&drain)
                 || self.control.health().replicas_on(node).await?.all > 0
@@ -190,7 +192,7 @@ impl BackupController<'_> {
     }
 
     /// Surveys them.
-    async fn ask_shards(self, request: &SurveyArchive, leaving: &BTreeMap<NodeId, u64>) -> Responses {
+    async fn ask_shards(self, request: &SurveyArchive, leaving: &SortedMap<NodeId, u64>) -> Responses {
         let last_request = SurveyArchive { is_leaving: true, ..request.clone() };
         let places = self.running_shards().into_iter();
         let ask = async |at: ShardAddr| {
@@ -242,14 +244,14 @@ impl BackupController<'_> {
             self.runtime.yield_if_due().await;
             surveyor.times.add(progress);
         }
-        let windows: BTreeMap<TableId, u64> = self
+        let windows: SortedMap<TableId, u64> = self
             .catalogue
             .recoveries()
             .await?
             .iter()
             .filter_map(|row| Some((row.table, earliest_ms(row, now_ms)?)))
             .collect();
-        let (view, mut tables) = (self.catalogue.view().await?, BTreeMap::new());
+        let (view, mut tables) = (self.catalogue.view().await?, SortedMap::new());
         let earlier = std::mem::take(&mut surveyor.times);
         for row in view.rows(Subset::All) {
             self.runtime.yield_if_due().await;

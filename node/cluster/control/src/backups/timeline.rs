@@ -23,6 +23,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::timelines::{LINEAGE_SETTING, Lineage};
 use evenkeel_model::catalogue::{SecurityRow, TableStatus};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{ClusterId, PartitionId, ShardAddr};
 use evenkeel_wire::message::{FollowTimeline, TimelineClaim, TimelineStanding, TimelineStep};
 use std::collections::BTreeSet;
@@ -169,8 +170,11 @@ impl BackupController<'_> {
         if responses.has_refusal || waited >= TIMELINE_COMPARISON_TIMEOUT {
             return Ok(true);
         }
-        let compared: BTreeSet<PartitionId> =
-            responses.standings.iter().flat_map(|standing| standing.compared.iter().copied()).collect();
+        let compared: BTreeSet<PartitionId> = responses
+            .standings
+            .iter()
+            .flat_map(|standing| standing.compared.iter().copied())
+            .collect_by_insert();
         let view = self.catalogue.view().await?;
         let is_active = |table| view.status(table) == Some(TableStatus::Active);
         for row in view.rows(Subset::All) {

@@ -1,9 +1,9 @@
 //! The requests with a token that are running on this leader.
 
 use super::tenure::Tenure;
+use evenkeel_model::cold::SortedSet;
 use evenkeel_wire::control_token::StepToken;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ pub(super) enum Stage {
 pub(super) struct Attempts {
     /// The attempt that is being polled.
     current: RefCell<Option<Rc<Attempt>>>,
-    locked: RefCell<BTreeSet<u128>>,
+    locked: RefCell<SortedSet<u128>>,
     unlocked: Notify,
 }
 

@@ -9,6 +9,7 @@ use crate::slices::Slices;
 use crate::table_spec::table_of;
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus, table_key};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{MemberKind, NodeId, PartitionId, TableId};
 use evenkeel_paxos::MEMBERS_MAX;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -43,7 +44,7 @@ pub(crate) struct CatalogueView {
     /// How often a table's leader zone has changed.
     pub leader_zone_changes: u64,
     /// The number of tables that prefer each zone.
-    leader_zones: BTreeMap<String, usize>,
+    leader_zones: SortedMap<String, usize>,
     /// Whether a census has seen this view since it was loaded.
     pub is_counted: bool,
     /// Partitions whose rows have changed. The census removes them.

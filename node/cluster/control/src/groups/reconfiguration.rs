@@ -17,6 +17,7 @@ use crate::state::changes::GroupActivity;
 use evenkeel_host::Runtime;
 use evenkeel_model::backoff::Backoff;
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::Membership;
 use evenkeel_wire::message::ReplaceMember;
@@ -153,7 +154,7 @@ impl GroupController<'_> {
         let reported = known.map_or(Vec::new(), |known| known.descriptors);
         let mut descriptors: Vec<ReplicaDescriptor> =
             reported.into_iter().chain(row.replicas.iter().copied()).collect();
-        descriptors.sort_by_key(|descriptor| Some(descriptor.member) != leader);
+        descriptors.sort_indirect_by_key(|descriptor| Some(descriptor.member) != leader);
         let mut places: Vec<ShardAddr> = Vec::new();
         for ReplicaDescriptor { place, .. } in descriptors {
             if !places.contains(&place) {

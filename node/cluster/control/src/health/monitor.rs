@@ -3,13 +3,14 @@
 use super::lag::LagTracker;
 use crate::limits::NODE_SUSPECT_AFTER;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::{CollectByInsert, IndirectSort, SortedMap};
 use evenkeel_model::{NodeId, PartitionId, ShardAddr};
 use evenkeel_partition::{Job, JobFailure, LeadershipWatch, ReplicaHealth, Shard};
 use evenkeel_wire::message::{
     FailingJob, HealthReportAck, PreparedTransaction, ReplicaCondition, ReplicaProblem, ShardHealth,
     ShardReportAck,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// A sample is reused for this long. Reports and metrics each request one per second.
@@ -34,7 +35,7 @@ pub struct Sample {
     /// Followers of partitions led here that are out of sync.
     pub lagging_count: u64,
     /// The greatest lag among followers of partitions led here, by the follower's node. Zeros are omitted.
-    pub lag_ms: BTreeMap<NodeId, u64>,
+    pub lag_ms: SortedMap<NodeId, u64>,
     /// Failing jobs, in the order of [`Job::ALL`].
     pub job_counts: [u64; Job::ALL.len()],
 }
@@ -42,7 +43,7 @@ pub struct Sample {
 pub struct Monitor {
     own: ShardAddr,
     led_watch: LeadershipWatch,
-    trackers: BTreeMap<PartitionId, LagTracker>,
+    trackers: SortedMap<PartitionId, LagTracker>,
     /// Partitions that the next sample must include.
     pending: BTreeSet<PartitionId>,
     /// The last partition that was checked in rotation.
@@ -225,9 +226,9 @@ fn problem(partition: PartitionId, place: ShardAddr, condition: ReplicaCondition
 
 /// Keeps the most serious replicas, and names only the nodes of the others.
 fn truncate(health: &mut ShardHealth) {
-    health.replicas.sort_by_key(|replica| replica.condition);
+    health.replicas.sort_indirect_by_key(|replica| replica.condition);
     let omitted = health.replicas.drain(health.replicas.len().min(REPORTED_REPLICAS_MAX)..);
-    let nodes: BTreeSet<NodeId> = omitted.map(|replica| replica.place.node).collect();
+    let nodes: BTreeSet<NodeId> = omitted.map(|replica| replica.place.node).collect_by_insert();
     health.overflow = nodes.into_iter().collect();
 }
 

@@ -14,10 +14,11 @@ use crate::placement::{NodeView, Share, is_full};
 use crate::state::reports::{KnownNode, lists};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
+use evenkeel_model::cold::{CollectByInsert, SortedMap, SortedSet};
 use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor};
 use evenkeel_paxos::MEMBERS_MAX;
 use evenkeel_wire::message::{AskRebuild, RebuildState, ReplicaCondition};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// How far the new node can count on another.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,7 +43,7 @@ struct Candidate {
     /// The nodes that have a successor, including initial members that never registered.
     replaced: BTreeSet<NodeId>,
     /// All registered nodes, including this one.
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SortedMap<NodeId, Peer>,
 }
 
 impl Candidate {
@@ -54,7 +55,7 @@ impl Candidate {
     fn shares_replicas(&self) -> bool {
         let others =
             self.peers.iter().filter(|(id, peer)| **id != self.id && peer.presence != Presence::Absent);
-        let zones: BTreeSet<&String> = others.map(|(_, peer)| &peer.zone).collect();
+        let zones: SortedSet<&String> = others.map(|(_, peer)| &peer.zone).collect();
         zones.len() >= MEMBERS_MAX || zones.contains(&self.peers[&self.id].zone)
     }
 
@@ -64,7 +65,7 @@ impl Candidate {
         let Some(holder) = self.peers.get(&holder).filter(is_usable) else { return false };
         let targets =
             self.peers.values().filter(is_usable).filter(|peer| peer.has_space && peer.zone != holder.zone);
-        let zones: BTreeSet<&String> = targets.map(|peer| &peer.zone).collect();
+        let zones: SortedSet<&String> = targets.map(|peer| &peer.zone).collect();
         zones.len() + 1 >= MEMBERS_MAX
     }
 
@@ -72,7 +73,7 @@ impl Candidate {
     fn subsets(&self, lagging: BTreeSet<NodeId>) -> Vec<Subset> {
         let all = self.peers.keys().chain(&self.replaced).copied();
         let lost = all.filter(|&node| self.presence(node) != Presence::Running);
-        let nodes: BTreeSet<NodeId> = lost.chain(lagging).chain([self.id]).collect();
+        let nodes: BTreeSet<NodeId> = lost.chain(lagging).chain([self.id]).collect_by_insert();
         [Subset::Short, Subset::Uncreated].into_iter().chain(nodes.into_iter().map(Subset::Node)).collect()
     }
 }
@@ -86,7 +87,7 @@ impl HealthController<'_> {
         let known = self.reports.nodes(self.runtime.now_ns());
         let own = known.iter().find(|known| known.row.id == request.node);
         let status = own.ok_or(ControlError::NodeNotFound(request.node))?.status;
-        let replaced = known.iter().filter_map(|known| known.row.replaces).collect();
+        let replaced = known.iter().filter_map(|known| known.row.replaces).collect_by_insert();
         let candidate = Candidate { id: request.node, replaced, peers: self.peers(known, request) };
         let awaited = match status {
             NodeStatus::Gone => return Err(ControlError::Removed(request.node)),
@@ -108,11 +109,12 @@ impl HealthController<'_> {
         Ok(RebuildState { awaited, running: running.collect() })
     }
 
-    fn peers(self, known: Vec<KnownNode>, request: &AskRebuild) -> BTreeMap<NodeId, Peer> {
+    fn peers(self, known: Vec<KnownNode>, request: &AskRebuild) -> SortedMap<NodeId, Peer> {
         let (now_ns, now_ms) = (self.runtime.now_ns(), self.control.now_ms());
         let started_ns = now_ns.saturating_sub(request.uptime_ms.saturating_mul(1_000_000));
         let awaited_ms = (self.control.replace_after)().max(RETURN_TIMEOUT).as_millis() as u64;
-        let seen: Option<BTreeSet<NodeId>> = request.seen.as_ref().map(|seen| seen.iter().copied().collect());
+        let seen: Option<BTreeSet<NodeId>> =
+            request.seen.as_ref().map(|seen| seen.iter().copied().collect_by_insert());
         let peer = |known: KnownNode| {
             // The predecessor may have been stopped so recently that it is not suspect yet.
             let is_running = u128::from(known.silent_ns) < NODE_SUSPECT_AFTER.as_nanos()
@@ -147,7 +149,7 @@ impl HealthController<'_> {
     async fn first_awaited(self, candidate: &Candidate) -> Result<Option<PartitionId>, ControlError> {
         let view = self.catalogue.view().await?;
         let changed = self.reports.changed().into_iter();
-        let changed: BTreeMap<_, _> = changed.map(|group| (group.partition, group.descriptors)).collect();
+        let changed: SortedMap<_, _> = changed.map(|group| (group.partition, group.descriptors)).collect();
         let subsets = candidate.subsets(self.health.lagging_nodes());
         for &id in subsets.iter().flat_map(|&subset| view.ids(subset)).chain(changed.keys()) {
             self.runtime.yield_if_due().await;

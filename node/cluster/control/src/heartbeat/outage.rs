@@ -1,5 +1,6 @@
 //! Logs when a node's heartbeats reach no leader of the catalogue, and when they do again.
 
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{ShardAddr, ShardId};
 
 /// Far longer than an election.
@@ -35,7 +36,7 @@ impl OutageLog {
         self.next_seconds = seconds + LOG_EVERY_SECONDS;
         let others = unreachable.iter().filter(|place| place.node != self.own.node);
         let mut nodes: Vec<u32> = others.map(|place| place.node.0).collect();
-        nodes.sort_unstable();
+        nodes.sort_indirect();
         nodes.dedup();
         if nodes.is_empty() {
             return tracing::error!(

@@ -6,6 +6,7 @@
 use crate::limits::{LED_CHANGES_MAX, LED_GROUPS_MAX};
 use crate::mutants::REPORTED_ONCE;
 use evenkeel_host::{Disk, Mutant, Runtime};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_partition::{LeadershipWatch, Partition, Shard};
 use evenkeel_wire::message::{AskLed, LedResponse, PartitionLocation, RouteVersion};
@@ -117,7 +118,7 @@ fn route_version_of<D: Disk, R: Runtime>(group: &Partition<D, R>) -> RouteVersio
 fn location_of<D: Disk, R: Runtime>(group: &Partition<D, R>, word: RouteVersion) -> PartitionLocation {
     let (row, leader) = (group.row(), group.member());
     let mut descriptors: Vec<ReplicaDescriptor> = group.redirect().members.descriptors().collect();
-    descriptors.sort_by_key(|descriptor| descriptor.member != leader);
+    descriptors.sort_indirect_by_key(|descriptor| descriptor.member != leader);
     let of_kind = |kind: MemberKind| -> Vec<ShardAddr> {
         descriptors
             .iter()

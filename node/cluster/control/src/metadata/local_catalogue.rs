@@ -9,6 +9,7 @@ use evenkeel_model::catalogue::streams::is_remnant_key;
 use evenkeel_model::catalogue::{
     nodes_prefix, partitions_prefix, security_prefix, tables_prefix, users_prefix,
 };
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_partition::{Partition, RangeRequest, ReadError, STALE_AFTER_NS};
 use evenkeel_wire::message::MapPart;
 use std::rc::Rc;
@@ -108,10 +109,10 @@ async fn read_rows<D: Disk, R: Runtime>(
     mut keys: Vec<Vec<u8>>,
 ) -> Result<Vec<Row>, ReadError> {
     // Child partitions sort after their parent and replace it in the map.
-    keys.sort_unstable();
+    keys.sort_indirect();
     keys.dedup();
     // A remnant takes over the routes of its table before that is removed.
-    keys.sort_by_cached_key(|key| !is_remnant_key(key));
+    keys.sort_indirect_by_key(|key| !is_remnant_key(key));
     let mut rows = Vec::with_capacity(keys.len());
     for key in keys {
         let row = replica.get_eventual(&key).await?;

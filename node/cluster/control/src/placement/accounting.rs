@@ -6,6 +6,7 @@ use super::node_view::NodeView;
 use super::view::{ActiveSteps, GroupView, PlacementLimits, ShardLoad, Step, View};
 use crate::limits::REPLICAS;
 use crate::slices::Slices;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, ReplicaDescriptor, ShardAddr, ShardId};
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -272,7 +273,7 @@ impl<'a> Accounting<'a> {
         slices: Slices<'_>,
     ) -> Accounting<'a> {
         let mut names: Vec<&str> = view.nodes.iter().map(|node| node.zone.as_str()).collect();
-        names.sort_unstable();
+        names.sort_indirect();
         names.dedup();
         let zone = |&name: &&'a str| {
             let (has_nodes, is_expecting, has_lost) = Default::default();

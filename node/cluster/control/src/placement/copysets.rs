@@ -12,9 +12,10 @@ mod quotas;
 use super::node_view::NodeView;
 use super::topology::{Copyset, Topology};
 use crate::slices::Slices;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_model::{MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 /// The copysets of a cluster. Without any, which is the default, groups are placed freely.
 #[derive(Debug, Default)]
@@ -25,7 +26,7 @@ pub struct Copysets {
 
 /// The number of groups on each triple of cores.
 #[derive(Default)]
-pub(crate) struct Usage(BTreeMap<Copyset, u64>);
+pub(crate) struct Usage(SortedMap<Copyset, u64>);
 
 impl Copysets {
     /// The copysets of a cluster without groups.
@@ -40,7 +41,7 @@ impl Copysets {
         if !topology.needs_copysets() {
             return copysets;
         }
-        let mut by_groups: BTreeMap<_, Vec<Copyset>> = BTreeMap::new();
+        let mut by_groups: SortedMap<_, Vec<Copyset>> = SortedMap::new();
         slices
             .for_each(usage.0, |(set, groups)| by_groups.entry(Reverse(groups)).or_default().push(set))
             .await;
@@ -79,7 +80,7 @@ impl Usage {
         let nowhere = ShardAddr { node: NodeId(u32::MAX), shard: ShardId(u16::MAX) };
         let mut set =
             [first, second, third].map(|one| if one.kind == MemberKind::Log { nowhere } else { one.place });
-        set.sort_unstable();
+        set.sort_indirect();
         *self.0.entry(set).or_default() += if id == PartitionId::CATALOGUE { 1 << 32 } else { 1 };
     }
 }

@@ -13,11 +13,12 @@ use super::topology::scatter;
 use super::view::ShardLoad;
 use crate::limits::REPLICAS;
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::{CollectByInsert, IndirectSort, SortedMap};
 use evenkeel_model::{
     Generation, MemberId, MemberKind, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
     TableId, key,
 };
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 
 /// A shard is heavily loaded at this multiple of the average.
 const HEAVY_FACTOR: f64 = 1.2;
@@ -84,7 +85,7 @@ pub fn place_content(
     let ranges = Vec::from_iter(ranges);
     let (mut hosts, copies) = hosts(nodes, table, ranges.len());
     let up = hosts.iter().filter(|host| host.rank <= Rank::Full).map(|host| host.zone);
-    let initial_members = if up.collect::<BTreeSet<_>>().len() == 2 { copies } else { 1 };
+    let initial_members = if up.collect_by_insert::<BTreeSet<_>>().len() == 2 { copies } else { 1 };
     let row = |(id, (lower, upper)): (u64, (Vec<u8>, Option<Vec<u8>>))| PartitionRow {
         table,
         lower,
@@ -150,13 +151,13 @@ fn hosts<'a>(nodes: &'a [NodeView], table: TableId, count: usize) -> (Vec<Host<'
         reported: load.partitions,
     };
     let mut hosts: Vec<Host<'a>> = shards().map(host).collect();
-    let mut best: BTreeMap<&str, Rank> = BTreeMap::new();
+    let mut best: SortedMap<&str, Rank> = SortedMap::new();
     for host in &hosts {
         let best = best.entry(host.zone).or_insert(host.rank);
         *best = host.rank.min(*best);
     }
     let mut ranks: Vec<Rank> = best.values().copied().collect();
-    ranks.sort_unstable();
+    ranks.sort_indirect();
     let (copies, worst) = match ranks[..] {
         // A group needs a majority to start, so two zones must be up.
         [_, second, third, ..] if second <= Rank::Leaving && third <= Rank::Down => (REPLICAS, third),
@@ -164,7 +165,7 @@ fn hosts<'a>(nodes: &'a [NodeView], table: TableId, count: usize) -> (Vec<Host<'
         [] => (1, Rank::Gone),
     };
     hosts.retain(|host| host.rank == best[host.zone] && host.rank <= worst);
-    hosts.sort_by_key(|host| (host.place.shard, host.place.node));
+    hosts.sort_indirect_by_key(|host| (host.place.shard, host.place.node));
     // A table takes `count + 1` ids. Without the tables' own, each small table continues where the last one ended.
     let tables = if count < hosts.len() { table.0 as usize / (count + 1) } else { 0 };
     let first = (table.0 as usize - tables) % hosts.len().max(1);
@@ -199,7 +200,7 @@ fn on_copysets(
         let [second, third] = partners(hosts[leader].place)
             .min_by(|one, other| load(one).total_cmp(&load(other)).then(tie(one).cmp(&tie(other))))?;
         let mut chosen = [leader, second, third];
-        chosen[1..].sort_by_key(|&at| hosts[at].rank);
+        chosen[1..].sort_indirect_by_key(|&at| hosts[at].rank);
         chosen.iter().for_each(|&at| hosts[at].copies += 1.0);
         Some(descriptors(hosts, &chosen))
     };
@@ -277,8 +278,8 @@ mod tests {
     }
 
     /// The replica count per node for these partitions.
-    fn copies_by_node(rows: &[PartitionRow]) -> BTreeMap<u32, usize> {
-        let mut copies = BTreeMap::new();
+    fn copies_by_node(rows: &[PartitionRow]) -> SortedMap<u32, usize> {
+        let mut copies = SortedMap::new();
         for descriptor in rows.iter().flat_map(|row| &row.replicas) {
             *copies.entry(descriptor.place.node.0).or_insert(0) += 1;
         }
@@ -289,7 +290,7 @@ mod tests {
     fn replicas_are_in_distinct_zones_and_leaders_are_balanced() {
         let nodes = nodes(&[(1, "a", 2, UP), (2, "b", 2, UP), (3, "c", 2, UP), (4, "a", 2, UP)]);
         let rows = place(&nodes, TableId(5), 100, 8);
-        let mut leads = BTreeMap::new();
+        let mut leads = SortedMap::new();
         for row in &rows {
             let zones: BTreeSet<_> = row
                 .replicas
@@ -305,7 +306,7 @@ mod tests {
             *leads.entry(row.replicas[0].place).or_insert(0) += 1;
         }
         assert_eq!(leads.into_values().collect::<Vec<_>>(), [1; 8]);
-        assert_eq!(copies_by_node(&rows), BTreeMap::from([(1, 4), (2, 8), (3, 8), (4, 4)]));
+        assert_eq!(copies_by_node(&rows), SortedMap::from([(1, 4), (2, 8), (3, 8), (4, 4)]));
         assert_eq!(rows.iter().map(|row| row.id.0).collect::<Vec<_>>(), (100..108).collect::<Vec<_>>());
     }
 
@@ -368,13 +369,13 @@ mod tests {
         for status in [NodeStatus::Joining, NodeStatus::Suspect, NodeStatus::Draining, NodeStatus::Down] {
             let mut list = vec![(1, "a", 1, UP), (2, "b", 1, UP), (3, "c", 1, status)];
             let alone = place(&nodes(&list), TableId(1), 1, 3);
-            assert_eq!(copies_by_node(&alone), BTreeMap::from([(1, 3), (2, 3), (3, 3)]), "{status}");
+            assert_eq!(copies_by_node(&alone), SortedMap::from([(1, 3), (2, 3), (3, 3)]), "{status}");
             // Only a joining node gets as many leaders as the others.
             let leads = alone.iter().filter(|row| row.replicas[0].place.node == NodeId(3)).count();
             assert_eq!(leads, usize::from(status == NodeStatus::Joining), "{status}");
             list.extend([(4, "c", 1, UP), (5, "d", 1, status)]);
             let others = place(&nodes(&list), TableId(1), 1, 3);
-            assert_eq!(copies_by_node(&others), BTreeMap::from([(1, 3), (2, 3), (4, 3)]), "{status}");
+            assert_eq!(copies_by_node(&others), SortedMap::from([(1, 3), (2, 3), (4, 3)]), "{status}");
         }
     }
 

@@ -4,6 +4,8 @@
 //! capacity, 1 on average. A move is worthwhile only if its nodes are still clearly unbalanced halfway through. Every
 //! move thus reduces the sum of squared levels, so moves converge and never cycle.
 
+use evenkeel_model::cold::IndirectSort;
+
 /// The load dimensions: replicas, bytes and requests.
 pub(super) const KINDS: usize = 3;
 
@@ -99,7 +101,7 @@ impl MoveCandidates {
     pub fn interleave(self) -> Vec<MoveCandidate> {
         let turns = self.of.into_iter().flat_map(|best| best.into_iter().enumerate());
         let mut offers: Vec<(usize, MoveCandidate)> = turns.collect();
-        offers.sort_by(|(turn, one), (other_turn, other)| {
+        offers.sort_indirect_by(|(turn, one), (other_turn, other)| {
             turn.cmp(other_turn).then(other.gain.total_cmp(&one.gain))
         });
         offers.into_iter().map(|(_, offer)| offer).collect()

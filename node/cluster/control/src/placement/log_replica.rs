@@ -1,9 +1,9 @@
 //! Placement of the log replica that replaces a lost member.
 
 use super::topology::{needs_copysets, scatter};
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_wire::message::{ClusterMap, NodeAddress};
-use std::collections::BTreeMap;
 
 /// Picks a shard on another node of the lost member's zone, or else in any zone that the group does not use. The choice
 /// varies, which spreads a lost node's groups over the remaining nodes.
@@ -34,7 +34,7 @@ pub fn pick_shard(
     if left.iter().any(|node| node.zone == zone) {
         left.retain(|node| node.zone == zone);
     }
-    left.sort_unstable_by_key(|node| node.id);
+    left.sort_indirect_by_key(|node| node.id);
     // The groups of a copyset stay together, or each would need links of its own.
     let core = |member: &ReplicaDescriptor| {
         scatter(u64::from(member.place.node.0) << 16 | u64::from(member.place.shard.0))
@@ -46,7 +46,7 @@ pub fn pick_shard(
 }
 
 fn has_copysets(map: &ClusterMap) -> bool {
-    let mut cores: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut cores: SortedMap<&str, usize> = SortedMap::new();
     for node in map.nodes.iter().filter(|node| node.life != NodeStatus::Gone) {
         *cores.entry(&node.address.zone).or_default() += usize::from(node.address.shards);
     }
@@ -87,7 +87,7 @@ mod tests {
         let suspect = NodeStatus::Suspect;
         let map = map(&[(1, "a", UP), (2, "b", UP), (3, "c", suspect), (4, "c", UP), (5, "c", UP)]);
         let descriptors = [descriptor(1, 1, STORAGE), descriptor(2, 2, STORAGE), descriptor(3, 3, STORAGE)];
-        let mut counts = BTreeMap::new();
+        let mut counts = SortedMap::new();
         // Every sixth partition, as if the others had their third member elsewhere.
         for id in (0..4000).map(|turn| PartitionId(turn * 6)) {
             let place = pick_shard(&map, id, descriptors[2], &descriptors).unwrap();

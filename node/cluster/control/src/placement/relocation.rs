@@ -10,8 +10,8 @@ use super::load_model::{KINDS, LoadModel, MoveCandidate, MoveCandidates};
 use super::topology::scatter;
 use super::view::{Relocation, Step};
 use crate::limits::REPLICAS;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_model::{PartitionId, ShardAddr};
-use std::collections::BTreeMap;
 
 /// A move must gain this much per replica, as the sum of the differences in node level and in core level.
 const GAIN_MIN: f64 = 0.15;
@@ -24,7 +24,7 @@ struct Targets {
     /// The cores of each copyset, if all are up.
     cores: Vec<Option<[Core; REPLICAS]>>,
     /// Those that can take a group now, least loaded first: all of them, and those that include each zone.
-    lightest: BTreeMap<Option<usize>, Vec<usize>>,
+    lightest: SortedMap<Option<usize>, Vec<usize>>,
     /// Each node's load of replicas in their leader zone.
     preferred: LoadModel,
 }
@@ -79,8 +79,8 @@ impl Planner<'_> {
                 open.push((set.iter().map(level).sum::<f64>(), index));
             }
         }
-        open.sort_by(|one, other| one.0.total_cmp(&other.0));
-        let mut lightest: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+        open.sort_indirect_by(|one, other| one.0.total_cmp(&other.0));
+        let mut lightest: SortedMap<_, Vec<usize>> = SortedMap::new();
         for (_, index) in open {
             self.slices.yield_if_due().await;
             let zones = cores[index].iter().flatten().map(|&(node, _)| Some(ledger.accounts[node].zone));
@@ -161,7 +161,7 @@ impl Planner<'_> {
             let target = to.iter().find(|other| zone(other) == zone(core)).or_else(|| in_new_zones.next());
             moves.extend(target.map(|&(_, place)| (*member, place)));
         }
-        moves.sort_by_key(|(lost, _)| Some(lost.member) == group.view.leader);
+        moves.sort_indirect_by_key(|(lost, _)| Some(lost.member) == group.view.leader);
         let mut relocation = Relocation::default();
         for (lost, to) in moves {
             self.ledger.release(lost.place, &load);

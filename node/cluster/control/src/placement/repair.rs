@@ -4,13 +4,13 @@ use super::Planner;
 use super::accounting::{Candidate, Group, Obstacle};
 use super::needs::{Deficit, Reason, ReplaceReason};
 use super::view::Step;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_model::{MemberKind, ShardAddr};
-use std::collections::BTreeMap;
 
 impl Planner<'_> {
     pub(crate) async fn repair(&mut self) {
         let view = self.view;
-        let mut needs = BTreeMap::new();
+        let mut needs = SortedMap::new();
         for (at, group) in view.groups.iter().enumerate() {
             self.slices.yield_if_due().await;
             if self.is_taken[at] {
@@ -152,7 +152,7 @@ impl Planner<'_> {
                 Err(obstacle) => is_busy |= obstacle == Obstacle::Busy,
             }
         }
-        sites.sort_by(Candidate::order);
+        sites.sort_indirect_by(Candidate::order);
         let [one, other, ..] = sites.as_slice() else {
             return if is_busy { Ok(None) } else { Err(Reason::NoZones) };
         };

@@ -2,8 +2,8 @@
 
 use super::node_view::NodeView;
 use crate::limits::REPLICAS;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
-use std::collections::BTreeMap;
 
 /// A cluster needs no copysets if no core can have more links than this.
 const LINKS_MAX: usize = 8;
@@ -13,7 +13,7 @@ pub(super) type Copyset = [ShardAddr; REPLICAS];
 
 /// The nodes that belong in copysets, with their shard counts, by zone.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Topology(pub(super) BTreeMap<String, BTreeMap<NodeId, usize>>);
+pub(crate) struct Topology(pub(super) SortedMap<String, SortedMap<NodeId, usize>>);
 
 impl Topology {
     /// A node that is down keeps its copysets during its grace period.

@@ -12,9 +12,10 @@ use crate::state::rejoins::RejoinProgress;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Generation, NodeId, PartitionId, ShardAddr, TableId};
 use std::cell::{RefCell, RefMut};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 /// The outcome for one member.
 enum MemberOutcome {
@@ -28,7 +29,7 @@ enum MemberOutcome {
 
 controller! {
     /// Replaces the replicas of shards that have lost WAL records.
-    fn rejoins() -> RejoinController { rejoining: RefCell<HashMap<ShardAddr, RejoinProgress>> }
+    fn rejoins() -> RejoinController { rejoining: RefCell<SortedMap<ShardAddr, RejoinProgress>> }
 }
 
 impl<'a> RejoinController<'a> {

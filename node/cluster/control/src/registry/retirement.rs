@@ -11,8 +11,8 @@ use crate::mutants;
 use evenkeel_audit::{Event, Identity, Source};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::NodeRow;
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use evenkeel_model::{NodeId, NodeStatus};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long this leader has seen each node dead.
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// It counts rounds instead of reading a clock, so that an outage, a stall or a clock step cannot use up a grace period.
 #[derive(Default)]
 pub(crate) struct DeadNodes {
-    dead_for: BTreeMap<NodeId, Duration>,
+    dead_for: SortedMap<NodeId, Duration>,
     retry_in: Duration,
 }
 
@@ -60,7 +60,7 @@ impl NodeController<'_> {
         let rows = known.iter().map(|node| &node.row);
         let ignores_zones = self.runtime.mutant_enabled(mutants::UNREACHABLE_ZONE_RETIRED);
         let up = rows.clone().filter(|row| row.life == NodeStatus::Up || ignores_zones);
-        let zones: BTreeSet<&String> = up.map(|row| &row.zone).collect();
+        let zones: SortedSet<&String> = up.map(|row| &row.zone).collect();
         rows.filter(|row| dead.contains(&row.id) && zones.contains(&row.zone)).cloned().collect()
     }
 

@@ -10,6 +10,7 @@ use crate::state::reports::KnownNode;
 use crate::state::survey::FormerReplica;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{Generation, MemberKind, NodeStatus, PartitionId, ShardAddr};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
@@ -121,7 +122,7 @@ impl RepairController<'_> {
             survey.unexamined.set(count);
         }
         survey.unexamined.update(|left| left.saturating_sub(GROUPS_IN_WINDOW));
-        let mut selected: BTreeSet<_> = in_flight.iter().map(Step::partition).collect();
+        let mut selected: BTreeSet<_> = in_flight.iter().map(Step::partition).collect_by_insert();
         let returning: Vec<_> = survey.returns.borrow().waiting().take(GROUPS_IN_WINDOW).collect();
         let urgent = self.control.health().urgent();
         slices.for_each(returning.into_iter().chain(urgent), |id| selected.extend([id])).await;

@@ -13,15 +13,15 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::global::{GlobalTableRow, Link, MemberState};
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::global::ReplicationConfig;
 use evenkeel_model::{PartitionId, Timestamp};
 use evenkeel_wire::message::{AskPartitionReport, ConfigureReplication, PartitionReport};
-use std::collections::BTreeMap;
 
 /// The latest responses of a table's partitions.
 #[derive(Default)]
 pub(super) struct Responses {
-    pub partitions: BTreeMap<PartitionId, PartitionState>,
+    pub partitions: SortedMap<PartitionId, PartitionState>,
     /// Whether all of them responded in the last full round.
     is_complete: bool,
     activity: Activity,

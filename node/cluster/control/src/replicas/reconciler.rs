@@ -163,6 +163,15 @@ impl ReplicaController<'_> {
         exchanges: &[Exchange<'_>],
         edit: impl FnOnce(&mut GlobalTableRow),
     ) -> Result<GlobalTableRow, ControlError> {
+        self.advance_erased(known, exchanges, Box::new(edit)).await
+    }
+
+    async fn advance_erased(
+        self,
+        known: &GlobalTableRow,
+        exchanges: &[Exchange<'_>],
+        edit: super::Edit<'_>,
+    ) -> Result<GlobalTableRow, ControlError> {
         let awaits_indexes = !known.is_backfilled
             && self.catalogue.table(known.name()).await?.as_ref().is_some_and(has_index_in_flight);
         let (now_ms, mut deletes) = (self.control.now_ms(), false);

@@ -15,6 +15,7 @@ use evenkeel_model::catalogue::pairing::check_region_name;
 use evenkeel_model::catalogue::{
     FIRST_VERSION, Rates, SettingsChange, TableFeatures, TableRow, TableSettings, Throughput,
 };
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_wire::message::{ArchivedUpdateFullTable, ArchivedUpdateTable};
 use std::collections::BTreeSet;
 
@@ -149,7 +150,7 @@ pub(super) fn validate(descriptor: &Descriptor, name: &str) -> Result<(), Contro
     {
         return invalid(format!("KMSMasterKeyId can have at most {SSE_KEY_BYTES_MAX} bytes"));
     }
-    let regions: BTreeSet<_> = members.iter().map(|member| member.region.as_str()).collect();
+    let regions: BTreeSet<_> = members.iter().map(|member| member.region.as_str()).collect_by_insert();
     let ids = [0].into_iter().chain(members.iter().map(|member| member.id)).chain([descriptor.next_id]);
     let is_valid = template.name == name
         && template.features.stream.is_some()

@@ -3,10 +3,11 @@
 use super::tally::{Inputs, Tallies, Totals};
 use crate::catalogue::Tenure;
 use crate::catalogue::view::{CatalogueView, Subset};
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use evenkeel_model::{PartitionId, TableId};
 use evenkeel_wire::message::{EndangeredPartition, HealingState, Problems};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use tokio::sync::Mutex;
 
@@ -20,7 +21,7 @@ pub(crate) struct CachedCensus {
     pub progress: Cell<Progress>,
     pub counter: Mutex<Counter>,
     /// The bytes of the tables that were measured in one round of heartbeats.
-    pub sizes: RefCell<BTreeMap<TableId, u64>>,
+    pub sizes: RefCell<SortedMap<TableId, u64>>,
     pub sizes_round: Cell<u64>,
 }
 
@@ -29,7 +30,7 @@ pub(crate) struct CachedCensus {
 pub(crate) struct Counter {
     pub inputs: Inputs,
     pub tallies: Tallies,
-    pub stale_subsets: BTreeSet<Subset>,
+    pub stale_subsets: SortedSet<Subset>,
     pub stale: BTreeSet<PartitionId>,
 }
 
@@ -73,7 +74,9 @@ impl Counter {
     pub fn follow(&mut self, view: &mut CatalogueView) {
         self.stale_subsets.extend(std::mem::take(&mut view.changed_tables).into_iter().map(Subset::Table));
         if !std::mem::replace(&mut view.is_counted, true) {
-            (self.tallies, self.stale_subsets) = (Tallies::default(), BTreeSet::from([Subset::All]));
+            self.tallies = Tallies::default();
+            self.stale_subsets.clear();
+            self.stale_subsets.insert(Subset::All);
         }
     }
 }

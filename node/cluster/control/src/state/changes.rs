@@ -2,13 +2,13 @@
 
 use crate::placement::Step;
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::SortedMap;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The groups with a control plane operation in progress.
 #[derive(Default)]
-pub(crate) struct Changes(RefCell<BTreeMap<PartitionId, Rc<GroupActivity>>>);
+pub(crate) struct Changes(RefCell<SortedMap<PartitionId, Rc<GroupActivity>>>);
 
 /// The operation in progress on one group.
 pub(crate) struct GroupActivity {

@@ -2,12 +2,13 @@
 
 use crate::limits::NODE_DOWN_AFTER;
 use crate::slices::Slices;
+use evenkeel_model::cold::{CollectByInsert, IndirectSort, SortedMap};
 use evenkeel_model::{NodeId, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::{FailingJob, Problems, ReplicaCondition, ReplicaProblem, ShardHealth};
 use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 
 /// The health of all shards.
 #[derive(Default)]
@@ -31,7 +32,7 @@ struct ReplicaIndex {
     named: HashMap<ShardAddr, BTreeSet<Finding>>,
     quarantined: BTreeSet<Finding>,
     /// For each node, the shards whose reports had no space for its replicas.
-    overflow: BTreeMap<NodeId, BTreeSet<ShardAddr>>,
+    overflow: SortedMap<NodeId, BTreeSet<ShardAddr>>,
     starting: BTreeSet<ShardAddr>,
     /// What the census must recount.
     changed: BTreeSet<PartitionId>,
@@ -50,8 +51,13 @@ impl HealthReports {
     /// Drops the reports of shards that are down.
     pub async fn expire(&self, now_ns: u64, slices: Slices<'_>) {
         let is_old = |entry: &Entry| now_ns >= entry.at_ns + NODE_DOWN_AFTER.as_nanos() as u64;
-        let old: BTreeSet<ShardAddr> =
-            self.shards.borrow().iter().filter(|(_, entry)| is_old(entry)).map(|(&place, _)| place).collect();
+        let old: BTreeSet<ShardAddr> = self
+            .shards
+            .borrow()
+            .iter()
+            .filter(|(_, entry)| is_old(entry))
+            .map(|(&place, _)| place)
+            .collect_by_insert();
         let remove = |place| {
             let mut shards = self.shards.borrow_mut();
             if let Some(entry) = shards.get(&place).filter(|entry| is_old(entry)) {
@@ -91,12 +97,12 @@ impl HealthReports {
         let named = index.named.iter().filter(|(_, findings)| !findings.is_empty()).map(|(place, _)| place);
         let unnamed =
             index.overflow.iter().filter(|(_, reporters)| !reporters.is_empty()).map(|(&node, _)| node);
-        named.chain(&index.starting).map(|place| place.node).chain(unnamed).collect()
+        named.chain(&index.starting).map(|place| place.node).chain(unnamed).collect_by_insert()
     }
 
     /// The partitions with a quarantined replica.
     pub fn quarantined(&self) -> BTreeSet<PartitionId> {
-        self.index.borrow().quarantined.iter().map(|&(id, ..)| id).collect()
+        self.index.borrow().quarantined.iter().map(|&(id, ..)| id).collect_by_insert()
     }
 
     /// Why the replica at `place`, one of `members`, is out of sync, if it is.
@@ -149,7 +155,7 @@ impl HealthReports {
         let reports = || shards.values().map(|entry| &entry.health);
         let mut jobs: Vec<&FailingJob> = reports().flat_map(|health| &health.jobs).collect();
         // Full disks come first, so that the jobs that fail because of them cannot displace them.
-        jobs.sort_by_key(|job| {
+        jobs.sort_indirect_by_key(|job| {
             (job.full_directory().is_none(), Reverse(job.age_ms), job.place.node, job.place.shard)
         });
         problems.jobs = jobs.into_iter().take(Problems::LISTED_MAX).cloned().collect();
@@ -171,7 +177,7 @@ impl ReplicaIndex {
         if old.replicas != new.replicas {
             let key = |one: &ReplicaProblem| ((one.partition, one.condition, reporter), one.place);
             let [old, new] =
-                [old, new].map(|health| health.replicas.iter().map(key).collect::<BTreeSet<_>>());
+                [old, new].map(|health| health.replicas.iter().map(key).collect_by_insert::<BTreeSet<_>>());
             for key @ &(finding, place) in old.symmetric_difference(&new) {
                 include(self.named.entry(place).or_default(), finding, new.contains(key));
                 if finding.1 == ReplicaCondition::Quarantined {

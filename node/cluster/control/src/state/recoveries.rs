@@ -2,10 +2,11 @@
 
 use crate::catalogue::Tenure;
 use crate::error::ControlError;
+use evenkeel_model::cold::{SortedMap, SortedSet};
 use evenkeel_model::{NodeId, PartitionId, TableId};
 use evenkeel_wire::message::Restorable;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use tokio::sync::Notify;
 
@@ -13,12 +14,12 @@ use tokio::sync::Notify;
 #[derive(Default)]
 pub(crate) struct Recoveries {
     /// Tables being archived for the first time, each with the tenure of its task.
-    pub starting: RefCell<BTreeSet<(Tenure, TableId)>>,
+    pub starting: RefCell<SortedSet<(Tenure, TableId)>>,
     pub surveys: Surveys,
     /// Why each table's restore point is incomplete, and when that was last found.
-    pub wait_reasons: RefCell<BTreeMap<TableId, (u64, String)>>,
+    pub wait_reasons: RefCell<SortedMap<TableId, (u64, String)>>,
     /// The system backups that deletions wait for.
-    pub final_backups: RefCell<BTreeMap<TableId, Rc<FinalBackup>>>,
+    pub final_backups: RefCell<SortedMap<TableId, Rc<FinalBackup>>>,
     pub missing_archives: RefCell<Option<MissingArchives>>,
 }
 
@@ -70,7 +71,7 @@ pub(crate) struct Findings {
     /// One of the partitions that [`Restorable::handover_count`] counts.
     pub handover: Option<PartitionId>,
     /// The drains for which the archive is complete, each by its node and start time.
-    pub flushed_drains: BTreeSet<(NodeId, u64)>,
+    pub flushed_drains: SortedSet<(NodeId, u64)>,
     /// A status line for each drain that waits for uploads.
     pub waiting_drains: Vec<String>,
 }

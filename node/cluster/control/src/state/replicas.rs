@@ -2,8 +2,8 @@
 
 use crate::catalogue::Tenure;
 use crate::regions::Regions;
+use evenkeel_model::cold::SortedMap;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use tokio::sync::Notify;
 
@@ -11,11 +11,11 @@ use tokio::sync::Notify;
 pub(crate) struct Replicas {
     pub regions: Option<Rc<dyn Regions>>,
     /// The running reconcilers, by table name.
-    pub tasks: RefCell<BTreeMap<(Tenure, String), Rc<Signal>>>,
+    pub tasks: RefCell<SortedMap<(Tenure, String), Rc<Signal>>>,
     /// The number of partitions that they poll.
     pub partition_count: Cell<usize>,
     /// By table, the audit event of a creation or deletion that another region was allowed to start.
-    pub authorized: RefCell<BTreeMap<String, evenkeel_audit::Event>>,
+    pub authorized: RefCell<SortedMap<String, evenkeel_audit::Event>>,
 }
 
 /// Messages to a running reconciler.

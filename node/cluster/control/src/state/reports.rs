@@ -12,6 +12,7 @@ use crate::limits::{APPLICANTS_MAX, NODE_DOWN_AFTER, NODE_SUSPECT_AFTER};
 use crate::nodes::address_of;
 use crate::placement::NodeView;
 use evenkeel_model::catalogue::{NodeRow, PartitionRow};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{MemberId, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_wire::message::{ClusterMap, GroupReport, MapNode, ShardLoad, ShardReport};
 use std::cell::RefCell;
@@ -57,7 +58,7 @@ struct State {
     /// Heartbeat timeouts start no earlier than this.
     since_ns: u64,
     /// The same for the nodes that have added shards.
-    grown_ns: BTreeMap<NodeId, u64>,
+    grown_ns: SortedMap<NodeId, u64>,
     nodes: BTreeMap<NodeId, NodeRow>,
     shards: HashMap<ShardAddr, LastReport>,
     groups: BTreeMap<PartitionId, GroupReport>,
@@ -67,7 +68,7 @@ struct State {
     changed: BTreeMap<PartitionId, GroupReport>,
     waiting: Vec<String>,
     /// The empty nodes that wait for an id, by name: when each entry expires, and its status line.
-    applicants: BTreeMap<String, (u64, String)>,
+    applicants: SortedMap<String, (u64, String)>,
     map: Rc<ClusterMap>,
 }
 

@@ -2,14 +2,15 @@
 
 use crate::limits::RESTORES_FAILED_MAX;
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_wire::message::Restoring;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 #[derive(Default)]
 pub(crate) struct Restores {
     /// The progress of each table.
-    pub in_flight: RefCell<BTreeMap<String, Restoring>>,
+    pub in_flight: RefCell<SortedMap<String, Restoring>>,
     /// Failed restores with their reasons, oldest first.
     pub failed: RefCell<VecDeque<(String, String)>>,
     /// Partitions with an initial member missing from a core that has lost records.

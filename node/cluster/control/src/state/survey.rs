@@ -8,6 +8,7 @@ mod window;
 use crate::limits::{HEAL_INTERVAL_IDLE, RETURN_TIMEOUT};
 use crate::placement::{Copysets, GroupView, NodeView, Share, Step, Topology};
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{
     MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, Slot,
 };
@@ -15,7 +16,6 @@ use flapping::FlappingNodes;
 use joining::JoiningNodes;
 use leader_zones::ReturnDelays;
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::rc::Rc;
 use tokio::sync::Notify;
 use window::Window;
@@ -25,9 +25,9 @@ use window::Window;
 pub(crate) struct Survey {
     pub flapping: RefCell<FlappingNodes>,
     /// The replicas that log replicas have replaced.
-    formers: RefCell<HashMap<PartitionId, FormerReplica>>,
+    formers: RefCell<SortedMap<PartitionId, FormerReplica>>,
     /// Members with a failed leadership transfer, and its time in milliseconds since the Unix epoch.
-    pub unready: RefCell<HashMap<PartitionId, (MemberId, u64)>>,
+    pub unready: RefCell<SortedMap<PartitionId, (MemberId, u64)>>,
     pub joining: RefCell<JoiningNodes>,
     pub returns: RefCell<ReturnDelays>,
     pub copysets: RefCell<Option<CachedCopysets>>,

@@ -3,6 +3,7 @@
 use super::health_reports::HealthReports;
 use crate::limits::{ENDANGERED_MAX, GROUPS_URGENT_MAX};
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_paxos::MEMBERS_MAX;
 use evenkeel_wire::message::{EndangeredPartition, Problems, ReplicaCondition, ReplicaProblem};
@@ -13,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Inputs {
     /// The replica count of a new partition.
     pub wanted: usize,
-    pub nodes: BTreeMap<NodeId, NodeStatus>,
+    pub nodes: SortedMap<NodeId, NodeStatus>,
     /// The members of groups whose rows are outdated.
-    pub members: BTreeMap<PartitionId, Vec<ReplicaDescriptor>>,
+    pub members: SortedMap<PartitionId, Vec<ReplicaDescriptor>>,
 }
 
 /// One partition's part in the counts.
@@ -59,7 +60,7 @@ pub(crate) struct Totals {
     /// Replicas still to be created.
     pub missing: u64,
     pub missing_bytes: u64,
-    on_nodes: BTreeMap<NodeId, ReplicasOnNode>,
+    on_nodes: SortedMap<NodeId, ReplicasOnNode>,
 }
 
 /// The tallies of all partitions, their sums, and the worst cases in order.

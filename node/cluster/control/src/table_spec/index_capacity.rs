@@ -3,16 +3,16 @@
 use super::validation::throughput;
 use crate::error::ControlError;
 use evenkeel_model::catalogue::{Rates, SettingsChange, TableRow, Throughput};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_wire::table_command::TableCommand;
-use std::collections::BTreeMap;
 
 /// Requested capacity, by index name.
 #[derive(Clone, Default)]
 pub(crate) struct IndexCapacity {
     /// Provisioned throughput; `None` for on demand.
-    pub throughputs: BTreeMap<String, Option<Throughput>>,
+    pub throughputs: SortedMap<String, Option<Throughput>>,
     /// On-demand limits and warm throughput.
-    pub settings: BTreeMap<String, SettingsChange>,
+    pub settings: SortedMap<String, SettingsChange>,
 }
 
 impl IndexCapacity {

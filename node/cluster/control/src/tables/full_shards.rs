@@ -2,15 +2,15 @@
 
 use crate::placement::{NodeView, is_full};
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
-use std::collections::BTreeSet;
 
 /// The shards of running nodes that have too little space for a new replica.
-pub(super) struct FullShards(BTreeSet<(NodeId, usize)>);
+pub(super) struct FullShards(SortedSet<(NodeId, usize)>);
 
 impl FullShards {
     pub fn of(nodes: &[NodeView]) -> FullShards {
-        let mut full = BTreeSet::new();
+        let mut full = SortedSet::new();
         for node in nodes.iter().filter(|node| node.status == NodeStatus::Up) {
             let shards = node.shards.iter().enumerate().filter(|(_, load)| is_full(load));
             full.extend(shards.map(|(shard, _)| (node.id, shard)));

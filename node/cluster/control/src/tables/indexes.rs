@@ -22,6 +22,7 @@ use evenkeel_host::join::all;
 use evenkeel_model::backoff::Backoff;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
 use evenkeel_model::catalogue::{FIRST_VERSION, PartitionRow, TableFeatures, TableRow, TableStatus};
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::{KeySchema, PartitionId, ShardAddr, TableId};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::AskFeed;
@@ -55,7 +56,7 @@ struct BackfillProgress {
 
 controller! {
     /// Creates, backfills and deletes global indexes.
-    fn indexes() -> IndexController { indexing: RefCell<BTreeSet<(Tenure, TableId)>> }
+    fn indexes() -> IndexController { indexing: RefCell<SortedSet<(Tenure, TableId)>> }
 }
 
 impl IndexController<'_> {

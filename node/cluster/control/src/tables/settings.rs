@@ -13,6 +13,7 @@ use evenkeel_host::join::{all, at_most};
 use evenkeel_model::catalogue::{
     PartitionRow, PartitionSettings, SettingsAckRow, TableRow, TableStatus, told_key,
 };
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{ShardAddr, TableId, encode_item};
 use evenkeel_partition::{Activity, Job, WriteError};
 use evenkeel_wire::message::{RenewDuties, RenewSettings};
@@ -57,7 +58,7 @@ impl TableController<'_> {
 
     async fn propagate_all_settings(self, tenure: Tenure) -> Result<(), StepError> {
         let acked_versions = self.catalogue.settings_acks().await?;
-        let mut acked_versions: BTreeMap<TableId, u64> =
+        let mut acked_versions: SortedMap<TableId, u64> =
             acked_versions.into_iter().map(|row| (row.table, row.version)).collect();
         // In a single-replica cluster, a partition may have resumed without its last entries.
         let may_forget = self.catalogue.partition().redirect().members.addresses.len() == 1;

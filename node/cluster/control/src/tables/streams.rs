@@ -22,6 +22,7 @@ use evenkeel_model::catalogue::{
     FIRST_VERSION, SecurityRow, TableFeatures, TableRow, TableStatus, recovery_key, security_key, table_key,
     table_security_name,
 };
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::encode_item;
 use evenkeel_model::limits::STREAM_KEPT_MS;
 use evenkeel_policy::{Holder, INHERITED_POLICY, RETIRED_POLICY};
@@ -167,7 +168,7 @@ impl StreamController<'_> {
     async fn excess(self) -> Result<Vec<(String, &'static str)>, ControlError> {
         let rows = self.catalogue.security_rows(RETIRED_PREFIX).await?;
         let mut streams: Vec<_> = rows.iter().filter_map(RetiredStream::from_row).collect();
-        streams.sort_by_key(|retired| Reverse((retired.retired_ms, retired.table.id)));
+        streams.sort_indirect_by_key(|retired| Reverse((retired.retired_ms, retired.table.id)));
         let nodes = self.control.registry().nodes_to_place_on().await?;
         let full = FullShards::of(&nodes);
         let mut budget = Budget::new(shard_count(&nodes));

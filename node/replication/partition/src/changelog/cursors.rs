@@ -14,12 +14,12 @@ use crate::partition::component;
 use crate::partition::write::{Proposal, stamped};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::Role;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::item::{HEADER_BYTES, system_row_image};
 use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp};
 use evenkeel_storage::{Operation, RangeQuery, Source};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ const PAGE_ROWS: usize = 10_000;
 #[derive(Default)]
 pub(crate) struct Cursors {
     /// By feed; `None` until read in this tenure.
-    known: RefCell<Option<BTreeMap<u64, Cursor>>>,
+    known: RefCell<Option<SortedMap<u64, Cursor>>>,
     /// The batches that are accepted, but not yet proposed.
     waiting: RefCell<Option<Rc<SharedEntry>>>,
 }
@@ -224,9 +224,9 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         Ok(())
     }
 
-    async fn read_cursors(self) -> Result<BTreeMap<u64, Cursor>, ReadError> {
+    async fn read_cursors(self) -> Result<SortedMap<u64, Cursor>, ReadError> {
         let (mut lower, upper) = self.partition.system.rows(SystemRow::Cursor);
-        let mut known = BTreeMap::new();
+        let mut known = SortedMap::new();
         loop {
             let rows = RangeQuery {
                 lower,

@@ -7,6 +7,7 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{GlobalIndex, Role};
 use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::changes::{FeedPosition, Head, StreamShard};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::compact::Item;
 use evenkeel_model::index::{Projection, projected};
 use evenkeel_model::vector::VectorIndex;
@@ -86,9 +87,9 @@ impl FeaturePlan {
         let local = local.collect();
         let global = features.followed().map(|index| index.held(schema));
         let global: Option<Vec<BTreeSet<&str>>> = global.collect();
-        let global = global.map(|held| held.into_iter().flatten().collect::<BTreeSet<_>>());
+        let global = global.map(|held| held.into_iter().flatten().collect_by_insert::<BTreeSet<_>>());
         let global = global.map_or(Projection::All, only);
-        let global_keys = only(features.followed().flat_map(key_of).collect::<BTreeSet<_>>());
+        let global_keys = only(features.followed().flat_map(key_of).collect_by_insert::<BTreeSet<_>>());
         let secondary = features.followed().filter(|index| !index.is_vector()).cloned().collect();
         let vectors = features.followed().filter_map(GlobalIndex::vector).collect();
         FeaturePlan {

@@ -15,12 +15,12 @@ use crate::partition::multi_write::{ExtraRows, Write};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime, Slicer, Urgency};
 use evenkeel_model::changes::Cause;
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::global::{ReplicaId, Version};
 use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{ItemError, Timestamp};
 use evenkeel_storage::limits::FRAME_BYTES;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -182,7 +182,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let mut pending_groups = 0;
         let mut pending_bytes = 0;
         while !rows.is_empty() {
-            let mut keys = BTreeSet::new();
+            let mut keys = SortedSet::new();
             let mut bytes = 0;
             let fitting = rows.iter().take(LATCHED_MAX).take_while(|row| {
                 bytes += size(row);

@@ -6,9 +6,9 @@
 //! last. The catalogue never waits, because everything depends on it.
 
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::SortedSet;
 use evenkeel_paxos::Time;
 use rustc_hash::FxHashMap;
-use std::collections::BTreeSet;
 
 const ELECTIONS_MAX: usize = 32;
 /// Between regions elections mostly wait, so as many more may run for each of these in the round trip.
@@ -36,7 +36,7 @@ pub(crate) struct Candidate {
 pub(crate) struct Elections {
     /// Running elections, and until when each blocks others.
     in_flight: FxHashMap<PartitionId, Time>,
-    waiting: BTreeSet<Candidate>,
+    waiting: SortedSet<Candidate>,
     /// The round trip to other regions, or 0.
     pub round_trip_ns: u64,
 }

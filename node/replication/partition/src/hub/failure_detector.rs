@@ -7,6 +7,7 @@
 //!
 //! This module only measures. It knows no groups, and time is an argument.
 
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::Time;
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -216,7 +217,7 @@ impl FailureDetector {
     pub fn failing(&self, silence_ns: u64, now: Time) -> BTreeSet<usize> {
         let is_failing =
             |core: &usize| self.missed_ns(*core, now) >= silence_ns || self.is_degraded(Some(*core), now);
-        self.watched.iter().copied().filter(is_failing).collect()
+        self.watched.iter().copied().filter(is_failing).collect_by_insert()
     }
 
     /// Time since a peer's last heartbeat, excluding local stalls.

@@ -4,9 +4,9 @@
 //! core with plenty of space reports that once, and then costs nothing. Any report may be lost, so heartbeats that come
 //! without one also show that there is space again. Time alone never does: a silent core stays full.
 
+use evenkeel_model::cold::SortedMap;
 use evenkeel_paxos::Time;
 use evenkeel_storage::{DiskReport, Fullness};
-use std::collections::BTreeMap;
 
 /// A peer has space again after this many heartbeats without a report.
 const REPORT_HEARTBEATS: u8 = 10;
@@ -16,7 +16,7 @@ const HOLD_DOWN_NS: u64 = 10_000_000_000;
 /// The cores that are short of space or recently were full, by peer number. `None` is this core.
 #[derive(Default)]
 pub(crate) struct FullDisks {
-    cores: BTreeMap<Option<usize>, State>,
+    cores: SortedMap<Option<usize>, State>,
 }
 
 struct State {

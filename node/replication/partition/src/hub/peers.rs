@@ -20,11 +20,12 @@ use crate::mutants;
 use crate::scrub::verifier::Verifier;
 use crate::sessions::OUTCOMES_BYTES_MAX;
 use evenkeel_host::Runtime;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{NodeId, PartitionId, ShardAddr, ShardId, TableId};
 use evenkeel_paxos::{Grant, Settings, Support, SupportSettings, SupportTable, Time};
 use evenkeel_storage::{DiskReport, LogEnd};
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::task::Waker;
 
@@ -49,7 +50,7 @@ pub(crate) struct Peers<R> {
     timers: Rc<Timers>,
     registry: Rc<RefCell<GroupRegistry>>,
     cores: RefCell<Vec<PeerCore>>,
-    numbers: RefCell<BTreeMap<ShardAddr, usize>>,
+    numbers: RefCell<SortedMap<ShardAddr, usize>>,
     /// The peers whose links are in use.
     linked: RefCell<BTreeSet<usize>>,
     /// The peers that this core does not reach, while others report them as live leaders.

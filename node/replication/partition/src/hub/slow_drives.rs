@@ -4,8 +4,8 @@
 //! better off. Throttled cloud volumes are all slow at once, and no member could then keep the leadership. A slow core
 //! therefore reports its latency before each heartbeat, and a core waits longer while half of its peers are slow too.
 
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_paxos::Time;
-use std::collections::BTreeMap;
 
 /// The first WAL version whose links carry the reports.
 pub(crate) const REPORTS_FROM: u16 = 10;
@@ -20,7 +20,7 @@ const BETTER_OFF_FACTOR: u64 = 2;
 pub(crate) struct SlowDrives {
     own_ns: u64,
     /// By peer number.
-    reports: BTreeMap<usize, Report>,
+    reports: SortedMap<usize, Report>,
 }
 
 struct Report {
@@ -50,7 +50,7 @@ impl SlowDrives {
     pub fn tolerated_ns(&mut self, peer_count: usize, now: Time) -> u64 {
         self.reports.retain(|_, report| now < report.until);
         let mut latencies: Vec<u64> = self.reports.values().map(|report| report.latency_ns).collect();
-        latencies.sort_unstable();
+        latencies.sort_indirect();
         let median_ns = latencies.iter().rev().nth(peer_count.saturating_sub(1) / 2);
         median_ns.map_or(0, |latency_ns| latency_ns.saturating_mul(BETTER_OFF_FACTOR))
     }

@@ -5,6 +5,7 @@
 
 use crate::hub::registry::{Ids, common};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::IndirectSort;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -51,7 +52,7 @@ impl Suspects {
         let others = behind.chain(self.groups.range(..=self.cursor)).filter(|id| !next.contains(id));
         let mut others: Vec<PartitionId> = others.take(most - next.len()).copied().collect();
         others.last().into_iter().for_each(|last| self.cursor = *last);
-        others.sort_unstable();
+        others.sort_indirect();
         next.append(&mut others);
         next
     }

@@ -8,10 +8,10 @@
 //! unreachable or restarts.
 
 use crate::format::bytes::{Reader, Writer};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use evenkeel_paxos::Time;
 use evenkeel_storage::LogEnd;
-use std::collections::BTreeMap;
 
 /// Maximum delay before a new position is persisted.
 const PERSIST_DELAY_NS: u64 = 60_000_000_000;
@@ -47,7 +47,7 @@ pub(crate) struct Witness {
     is_fresh: bool,
     others: Vec<PeerWal>,
     /// Positions from an earlier session, for peers not yet added in this one.
-    persisted: BTreeMap<ShardAddr, LogEnd>,
+    persisted: SortedMap<ShardAddr, LogEnd>,
     /// A peer that has seen more than the local WAL holds.
     newer_at: Option<ShardAddr>,
     write_by: Time,
@@ -175,9 +175,9 @@ impl Witness {
 }
 
 /// Returns `None` for an unknown format.
-fn read_memo(memo: &[u8]) -> Option<BTreeMap<ShardAddr, LogEnd>> {
+fn read_memo(memo: &[u8]) -> Option<SortedMap<ShardAddr, LogEnd>> {
     let mut reader = Reader::new(memo);
-    let mut known = BTreeMap::new();
+    let mut known = SortedMap::new();
     if reader.u8()? != MEMO_FORMAT {
         return None;
     }

@@ -10,11 +10,11 @@ use super::{Group, Replication, anchor, kind_of};
 use crate::hub::Hub;
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime, Semaphore};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{ShardAddr, Slot};
 use evenkeel_paxos::{Environment, Input, MemberId, Output, Vote};
 use evenkeel_storage::{Entry, Operation, Position, ReadBack};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ const ACK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(crate) struct LogReads {
     reader: Semaphore,
     /// By peer, whether the window is for retries, and its number.
-    windows: RefCell<BTreeMap<(ShardAddr, bool, u64), Semaphore>>,
+    windows: RefCell<SortedMap<(ShardAddr, bool, u64), Semaphore>>,
 }
 
 impl Default for LogReads {
@@ -67,7 +67,7 @@ pub(super) struct LogReadState {
     /// The members being served.
     members: Vec<MemberId>,
     /// The deadline of each message in the window, by receiver and last slot.
-    in_flight: BTreeMap<(MemberId, Slot), u64>,
+    in_flight: SortedMap<(MemberId, Slot), u64>,
     /// The member whose last such message timed out.
     timed_out: Option<MemberId>,
     /// The consecutive entries being passed to consensus.

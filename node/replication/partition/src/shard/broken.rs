@@ -15,6 +15,7 @@ use crate::partition::Partition;
 use crate::shard::recovery::RecoveredMember;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{Generation, PartitionId, ReplicaDescriptor};
 use evenkeel_paxos::{Member, MemberId};
 use evenkeel_storage::{Missing, RecoveredPartition};
@@ -104,7 +105,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let all = self.core.broken.borrow();
         let mut broken: Vec<_> =
             all.values().filter(|one| !one.is_protected).map(BrokenState::copy).collect();
-        broken.sort_unstable_by_key(|copy| copy.id);
+        broken.sort_indirect_by_key(|copy| copy.id);
         broken
     }
 

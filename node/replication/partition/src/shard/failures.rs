@@ -3,8 +3,9 @@
 use crate::partition::Partition;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::{CollectByInsert, IndirectSort, SortedMap};
 use evenkeel_model::{Generation, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -156,7 +157,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             group.addresses.core(descriptor.member).is_some_and(|core| cores.contains(&core))
         };
         let mut lost: Vec<ReplicaDescriptor> = members.descriptors().filter(is_lost).collect();
-        lost.sort_unstable_by_key(|descriptor| descriptor.member);
+        lost.sort_indirect_by_key(|descriptor| descriptor.member);
         let failing =
             |descriptor| FailingMember { partition: row.id, generation: row.generation, descriptor };
         lost.into_iter().map(failing).collect()
@@ -177,7 +178,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Checks once per heartbeat period which cores lag in locally led groups. Transfers leadership away if this core
     /// is degraded or slow.
     pub fn check_peers(&self) {
-        let mut lags = BTreeMap::new();
+        let mut lags = SortedMap::new();
         let mut chosen = HashMap::new();
         let now = self.hub.now();
         for id in self.hub.announcing() {
@@ -199,7 +200,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
         // One lagging member does not imply a slow core.
         lags.retain(|_, (lagging, all)| *lagging * 2 > *all);
-        let lagging: BTreeSet<Option<usize>> = lags.into_keys().collect();
+        let lagging: BTreeSet<Option<usize>> = lags.into_keys().collect_by_insert();
         self.hub.peers.detector.borrow_mut().end_round(now, &lagging, chosen);
         if self.hub.peers.is_impaired(None) {
             self.listed(|registry| &registry.led).iter().for_each(|partition| partition.repair().step_down());

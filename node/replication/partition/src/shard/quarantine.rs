@@ -7,6 +7,7 @@ use crate::format::entry_metadata::EntryMetadata;
 use crate::shard::broken::BrokenState;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{PartitionId, TableId};
 use evenkeel_storage::RecoveredPartition;
 
@@ -20,7 +21,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     pub fn quarantined(&self) -> Vec<PartitionId> {
         let mut ids: Vec<_> =
             self.core.broken.borrow().keys().copied().filter(|&id| self.is_quarantined(id)).collect();
-        ids.sort_unstable();
+        ids.sort_indirect();
         ids
     }
 

@@ -17,6 +17,7 @@ use crate::shard::recovery::parse_row;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, loaders};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{Ballot, Generation, PartitionId, ReplicaDescriptor, Timestamp};
 use evenkeel_paxos::{MEMBERS_MAX, Member, MemberId};
 use evenkeel_storage::engine::Content;
@@ -24,7 +25,6 @@ use evenkeel_storage::{
     KeyAndImage, LoadError, NewPartition, PartitionError, Position, RecoveredPartition, WalFailed,
 };
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -34,7 +34,7 @@ use std::time::Duration;
 const CHECKPOINT_RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// The restores in progress on this shard.
-pub(crate) type Restores = RefCell<BTreeMap<PartitionId, Restore>>;
+pub(crate) type Restores = RefCell<SortedMap<PartitionId, Restore>>;
 
 pub(crate) struct Restore {
     member: MemberId,

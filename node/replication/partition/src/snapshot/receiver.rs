@@ -30,6 +30,7 @@ use crate::snapshot::sender::{WINDOW_ANNOUNCEMENT, WINDOW_PIECES_MAX};
 use crate::snapshot::space::SnapshotSize;
 use evenkeel_host::semaphore::Permit;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{Anchor, Input, MemberId, ReplicaRole, Time};
 use evenkeel_storage::space::SpaceError;
@@ -37,7 +38,7 @@ use evenkeel_storage::{
     CheckpointError, Engine, InstalledSnapshot, KeyAndImage, LoadError, Operation, Pinned, PreparedSnapshot,
 };
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Display;
 use std::future::poll_fn;
 use std::rc::{Rc, Weak};
@@ -67,7 +68,7 @@ pub(crate) struct Fetch {
     base: Option<Anchor>,
     number: u64,
     /// Pieces from `number` on.
-    arrived: BTreeMap<u64, SnapshotPiece>,
+    arrived: SortedMap<u64, SnapshotPiece>,
     /// Whether the latest `Begin` came from the sender and asked for no more than this snapshot.
     is_confirmed: bool,
     waker: Option<Waker>,

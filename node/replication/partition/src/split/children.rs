@@ -24,6 +24,7 @@ use crate::shard::{Inner, Shard};
 use crate::split::ChildPartition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{Generation, PartitionId, ReplicaDescriptor, Timestamp};
 use evenkeel_paxos::Member;
 use evenkeel_storage::{
@@ -43,7 +44,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let partitions = self.core.partitions.borrow();
         let here = ids.iter().filter_map(|id| partitions.get(id));
         let mut children: Vec<_> = here.filter(|partition| !partition.is_closed()).cloned().collect();
-        children.sort_by(|one, other| one.row().lower.cmp(&other.row().lower));
+        children.sort_indirect_by(|one, other| one.row().lower.cmp(&other.row().lower));
         children
     }
 

@@ -1,15 +1,15 @@
 //! The parent-child relations of a core's partitions, including expected children.
 
 use evenkeel_model::PartitionId;
-use std::collections::{BTreeMap, BTreeSet};
+use evenkeel_model::cold::{SortedMap, SortedSet};
 
 /// Partitions by parent. May include dropped ones, so callers look them up.
 #[derive(Default)]
 pub(crate) struct Lineage {
     /// Local partitions as (parent, child) pairs.
-    children: BTreeSet<(PartitionId, PartitionId)>,
+    children: SortedSet<(PartitionId, PartitionId)>,
     /// Children listed in a local partition's log, mapped to that parent.
-    expected: BTreeMap<PartitionId, PartitionId>,
+    expected: SortedMap<PartitionId, PartitionId>,
     split_count: u64,
 }
 

@@ -12,6 +12,7 @@ use crate::replication::Group;
 use crate::split::{ChildPartition, Split};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PlannedSplit;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{Generation, MemberId, PartitionId, ReplicaDescriptor, Slot};
 use evenkeel_paxos::{Input, Message};
 use evenkeel_storage::Entry;
@@ -139,7 +140,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         split: &PlannedSplit,
     ) -> Entry {
         let mut descriptors: Vec<ReplicaDescriptor> = members.descriptors().collect();
-        descriptors.sort_by_key(|descriptor| descriptor.member != leader);
+        descriptors.sort_indirect_by_key(|descriptor| descriptor.member != leader);
         let entry = |generation| {
             let children =
                 self.partition.row.halves(split, generation, &descriptors).map(ChildPartition::from);

@@ -10,6 +10,7 @@ use crate::partition::{Image, Partition, RangeRequest};
 use evenkeel_expression::ConditionView;
 use evenkeel_host::containment::contain;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::compact::Item;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::key::INDEX_TABLE;
@@ -85,7 +86,7 @@ impl<D: Disk, R: Runtime> Vectors<'_, D, R> {
             upper,
             search: Search::new(codes.metric, query.vector, query.top_k),
             filter: hub.filter(query.filter).await?,
-            filters: codes.index.filters.iter().map(|filter| filter.name.as_str()).collect(),
+            filters: codes.index.filters.iter().map(|filter| filter.name.as_str()).collect_by_insert(),
             items: query.items,
             trusts_codes: true,
             vector: Vec::new(),

@@ -10,6 +10,7 @@ use crate::mutants;
 use crate::partition::{Page, Partition, RangeRequest};
 use evenkeel_host::{Disk, Runtime, Slicer, Urgency};
 use evenkeel_model::Slot;
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_model::compact::Item;
 use evenkeel_model::item::is_system_row;
 use evenkeel_model::key::INDEX_TABLE;
@@ -48,7 +49,7 @@ pub(super) async fn run<D: Disk, R: Runtime>(partition: Rc<Partition<D, R>>, cod
     let runtime = &partition.hub.runtime;
     let lifecycle = &partition.lifecycle;
     let id = partition.row.id;
-    let filters = codes.index.filters.iter().map(|filter| filter.name.as_str()).collect();
+    let filters = codes.index.filters.iter().map(|filter| filter.name.as_str()).collect_by_insert();
     let worker = Worker {
         partition: &partition,
         codes: &codes,

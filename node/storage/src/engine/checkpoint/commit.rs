@@ -14,6 +14,7 @@ use crate::space::{FinishedBatch, Manifest, ManifestRow, detach};
 use crate::wal::log::Log;
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime, Slicer};
 use evenkeel_model::PartitionId;
+use evenkeel_model::cold::CollectByInsert;
 use std::cell::{Cell, RefCell};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -204,7 +205,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         let slicer = self.state.pages.slicer();
         let parents = std::mem::take(&mut manifest.partitions);
         // Changes of these rows are not tracked, so they are part of this delta and the next.
-        let parent_ids: BTreeSet<_> = parents.iter().map(|parent| parent.id).collect();
+        let parent_ids: BTreeSet<_> = parents.iter().map(|parent| parent.id).collect_by_insert();
         let are_distinct =
             parent_ids.len() == parents.len() && !parent_ids.iter().any(|id| copy.rows.contains_key(id));
         assert!(are_distinct, "a partition has one row");

@@ -9,7 +9,8 @@ use crate::limits::PAUSE_NS_PER_WASTED_BYTE;
 use crate::space::{Batch, SpaceError};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
+use evenkeel_model::cold::SortedMap;
+use std::{cell::RefCell, rc::Rc};
 
 /// A bounded flush's budget is 1/N of the spare space. It may take twice that, and puts need the rest meanwhile.
 const BUDGET_PART: u64 = 8;
@@ -36,7 +37,7 @@ struct Failure {
 pub(crate) struct FlushPlanner<D: Disk, R: Runtime> {
     state: Rc<EngineState<D, R>>,
     /// The partitions whose last flush ran out of space.
-    failures: RefCell<BTreeMap<PartitionId, Failure>>,
+    failures: RefCell<SortedMap<PartitionId, Failure>>,
 }
 
 impl<D: Disk, R: Runtime> FlushPlanner<D, R> {

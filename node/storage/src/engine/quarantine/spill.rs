@@ -39,6 +39,7 @@ use crate::{
 };
 use evenkeel_host::{BURST_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::Slot;
+use evenkeel_model::cold::IndirectSort;
 use std::rc::Rc;
 
 /// No caller state starts like this, so a release without spills cannot mistake the index for one.
@@ -70,7 +71,7 @@ pub(super) async fn write<D: Disk, R: Runtime>(
         Entry { operations: [operation].into(), ..Entry::default() }
     });
     let mut with_metadata: Vec<&Entry> = found.lasting.iter().chain(&found.recent).collect();
-    with_metadata.sort_by_key(|entry| entry.slot);
+    with_metadata.sort_indirect_by_key(|entry| entry.slot);
     let applied = rows.chain(with_metadata.into_iter().cloned()).map(|entry| (entry, 0));
     for (entry, checksum) in applied.chain(found.pending.iter().cloned()) {
         let bytes = payload_bytes(&entry.operations, &entry.metadata);

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 use evenkeel_host::{Disk, Runtime};
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 
 impl<D: Disk, R: Runtime> WalReader<D, R> {
     /// The first of the frames to index next, and the frame after them. They are in one segment.
@@ -57,7 +57,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
             Frames::before(self, at.frame, (bytes as usize).clamp(SHORT_READ_BYTES, TAIL_READ_BYTES))?;
         let mut index = RecordIndex::new(self.state.pages.layout());
         let mut found = Vec::new();
-        let mut last_checksums = BTreeMap::new();
+        let mut last_checksums = SortedMap::new();
         let slicer = self.state.pages.slicer();
         while at.frame < end {
             if self.state.log.borrow().closing() {

@@ -7,7 +7,7 @@
 use crate::space::{Extent, Page, PageError, PageReference, Pages};
 use crate::tree::subtree::Subtree;
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, Runtime};
-use std::collections::BTreeMap;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 
 /// Neighbours are sought among this many bytes of the next pages.
 const WINDOW_BYTES: usize = 4 * BURST_BYTES;
@@ -37,13 +37,13 @@ struct HeldPage<B> {
 pub(super) struct PageReader<D: Disk, R: Runtime> {
     pages: Pages<D, R>,
     /// By first block.
-    held: BTreeMap<u64, HeldPage<D::Buffer>>,
+    held: SortedMap<u64, HeldPage<D::Buffer>>,
     pub(super) totals: ReadTotals,
 }
 
 impl<D: Disk, R: Runtime> PageReader<D, R> {
     pub(super) fn new(pages: Pages<D, R>) -> Self {
-        PageReader { pages, held: BTreeMap::new(), totals: ReadTotals::default() }
+        PageReader { pages, held: SortedMap::new(), totals: ReadTotals::default() }
     }
 
     /// The page as the device has it. `next` are the pages that follow, in order; all must be pinned.
@@ -107,7 +107,7 @@ impl<D: Disk, R: Runtime> PageReader<D, R> {
                 pages.push(subtree);
             }
         }
-        pages.sort_by_key(|page| extent(page).first_block);
+        pages.sort_indirect_by_key(|page| extent(page).first_block);
         let extents: Vec<Extent> = pages.iter().map(|page| extent(page)).collect();
         let index = extents.partition_point(|other| other.first_block < extent(first).first_block);
         pages[span(&extents, index)].to_vec()

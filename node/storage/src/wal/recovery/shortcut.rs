@@ -10,6 +10,7 @@ use crate::wal::frame;
 use crate::wal::index::FrameLocation;
 use crate::wal::segment::LiveSegment;
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
+use evenkeel_model::cold::IndirectSort;
 
 /// The probes of all free files together read about 1/N of a segment.
 const PROBED_PART: usize = 4;
@@ -62,7 +63,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 self.read_head(file).await?;
             }
         }
-        self.heads.sort_by_key(|head| head.header.segment);
+        self.heads.sort_indirect_by_key(|head| head.header.segment);
         let are_distinct = self.heads.is_sorted_by(|one, next| one.header.segment < next.header.segment);
         Ok(self.heads.first().copied().filter(|head| are_distinct && head.segment() == bookmark))
     }

@@ -7,7 +7,7 @@ use crate::api::named_table::with_table;
 use crate::api::table_lookup::KeyHint;
 use crate::api::transactions::conflict_error;
 use evenkeel_caller::{Consistency, Error, StoredItem, TransactGetOutcome};
-use tokio::task::JoinSet;
+use evenkeel_tasks::TaskSet;
 use tracing::Instrument;
 
 /// Maximum in-flight requests per batch.
@@ -59,7 +59,7 @@ impl GetItems {
         let GetItems { items, keys, consistency, select, .. } = self;
         let mut found = vec![None; keys.len()];
         let mut keys = keys.into_iter().enumerate();
-        let mut in_flight = JoinSet::new();
+        let mut in_flight = TaskSet::default();
         loop {
             while in_flight.len() < IN_FLIGHT_MAX
                 && let Some((place, key)) = keys.next()

@@ -7,6 +7,7 @@ use crate::error::ApiError;
 use evenkeel_model::KeyAttribute;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::limits::{KEY_ATTRIBUTE_NAME_BYTES_MAX, VECTOR_DIMENSIONS_MAX, VECTOR_FILTERS_MAX};
 use evenkeel_model::vector::{Distance, VectorIndex};
 use serde::Deserialize;
@@ -159,7 +160,7 @@ pub fn kept_vectors(
     let attributes = crate::key::key_attributes(source);
     let comparable = |mut index: VectorIndex| {
         index.name.clear();
-        index.filters.sort_by(|a, b| a.name.cmp(&b.name));
+        index.filters.sort_indirect_by(|a, b| a.name.cmp(&b.name));
         index
     };
     let keep = |spec: &RequestedIndex| {

@@ -3,6 +3,7 @@
 use crate::transfers::export::{bucket_failure, failure};
 use evenkeel_dynamodb::reply::Failure;
 use evenkeel_host::{ObjectError, Objects};
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_transfer::input::manifest::{FILES, STARTED};
 use evenkeel_transfer::input::selection::{File, Kind, Listing, Selection, Storage, select};
 
@@ -36,7 +37,7 @@ pub async fn find(objects: &impl Objects, prefix: &str) -> Result<(Vec<File>, Ve
         }
         false
     });
-    files.sort_by(|left, right| left.name.cmp(&right.name));
+    files.sort_indirect_by(|left, right| left.name.cmp(&right.name));
     // An empty bucket or export makes an empty table. A prefix that matches none of the files is likely a typo.
     if files.is_empty() && faults.is_empty() && !is_export && !prefix.is_empty() && !is_empty(objects).await {
         let text = format!("The bucket has no non-empty files whose names begin with '{prefix}'");

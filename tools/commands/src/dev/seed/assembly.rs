@@ -4,8 +4,8 @@
 //! templates of stacks that have since been removed.
 
 use crate::error::{CommandError, Context, failure};
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use serde::Deserialize;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 const MANIFEST: &str = "manifest.json";
@@ -17,7 +17,7 @@ const NESTED_SUFFIX: &str = ".nested.template.json";
 #[derive(Default, Deserialize)]
 struct Manifest {
     #[serde(default)]
-    artifacts: BTreeMap<String, Artifact>,
+    artifacts: SortedMap<String, Artifact>,
 }
 
 #[derive(Deserialize)]
@@ -77,7 +77,7 @@ impl<'a> Stacks<'a> {
         for entry in folder.read_dir().context(folder.display())? {
             names.push(entry.context(folder.display())?.file_name().to_string_lossy().into_owned());
         }
-        names.sort_unstable();
+        names.sort_indirect();
         let listed = |name: &String| {
             // Only an entry of this folder, so that no manifest leads back to itself.
             let missing = || {

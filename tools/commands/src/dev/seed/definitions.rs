@@ -11,6 +11,7 @@ use evenkeel_json::Raw;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{Expiry, IndexStatus};
 use evenkeel_model::catalogue::{TableRow, TableStatus};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_transfer::input::Source;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -114,7 +115,7 @@ pub fn from_key<'a>(text: &'a str, key: &str) -> &'a str {
     &text[text.match_indices(key).map(|(at, _)| at).find(is_key).unwrap_or(0)..]
 }
 
-fn members(text: &str) -> BTreeMap<String, Raw<'_>> {
+fn members(text: &str) -> SortedMap<String, Raw<'_>> {
     Raw::new(text).and_then(Raw::members).into_iter().flatten().collect()
 }
 
@@ -149,7 +150,7 @@ impl File<'_> {
     /// Fails if a table of a JSON template shares its logical id. Parsing keeps only the last resource of each.
     pub fn check_logical_ids(&self, template: &str) -> Result<(), CommandError> {
         let resources = members(template).get("Resources").and_then(|resources| resources.members().ok());
-        let mut is_table_by_id = BTreeMap::new();
+        let mut is_table_by_id = SortedMap::new();
         let repeated = resources.into_iter().flatten().find(|(id, resource)| {
             let parsed = evenkeel_json::with_items::<Value>(resource.get().as_bytes());
             let is_table = parsed.is_ok_and(|resource| super::template::table_type(&resource).is_some());

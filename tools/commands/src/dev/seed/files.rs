@@ -7,6 +7,7 @@
 use super::assembly::{Stacks, is_assembly};
 use super::formats::{DEFINITION_BYTES_MAX, unread_format};
 use crate::error::{CommandError, Context, failure};
+use evenkeel_model::cold::CollectByInsert;
 use evenkeel_transfer::input::Source;
 use evenkeel_transfer::input::names::{Siblings, Verdict, judge_folder, stem};
 use evenkeel_transfer::input::selection::marks_export;
@@ -177,7 +178,7 @@ impl SeedFile {
         }
         let folder_table = |folder: &OsStr| defined.iter().copied().find(|table| folder == *table);
         let below = self.path.strip_prefix(&self.root).expect("it was found there");
-        let mut named: BTreeSet<&str> = below.iter().filter_map(folder_table).collect();
+        let mut named: BTreeSet<&str> = below.iter().filter_map(folder_table).collect_by_insert();
         // Table names may contain dots, so the longest one wins.
         let name = self.path.file_name().unwrap_or_default().to_string_lossy();
         let begins_name = |table: &&str| {

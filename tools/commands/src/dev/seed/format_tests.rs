@@ -153,7 +153,7 @@ fn included_resources_extensions_and_the_folder_of_cdk_synth_are_read() {
     assert!(
         ["included", "extended", "Stacked"].iter().all(|name| seed.tables.contains_key(*name)),
         "{:?}",
-        seed.tables.keys()
+        Vec::from_iter(seed.tables.keys())
     );
 }
 

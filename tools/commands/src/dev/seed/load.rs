@@ -15,13 +15,14 @@ use evenkeel_dynamodb::{ErrorKind, Operation};
 use evenkeel_local::{LocalConfig, LocalError, router_file};
 use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{SettingsChange, TableRow, TableStatus};
+use evenkeel_model::cold::SortedMap;
 use evenkeel_policy::Resource;
 use evenkeel_process::Pem;
 use evenkeel_router::{RouterConfig, embedded};
 use evenkeel_transfer::check_complete;
 use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::ErrorKind::NotFound;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -38,7 +39,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 struct Journal {
     loading: BTreeSet<String>,
     /// The checksum of each table's seed.
-    loaded: BTreeMap<String, u32>,
+    loaded: SortedMap<String, u32>,
 }
 
 impl Journal {
@@ -79,7 +80,7 @@ pub fn run(seed: &Seed, cluster: &LocalConfig) -> Result<(), LocalError> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    waiting_runtime().context(SETUP).map_err(failed)?.block_on(async {
+    evenkeel_tasks::block_on(&waiting_runtime().context(SETUP).map_err(failed)?, async {
         tokio::select! {
             loaded = load(pending, journal, cluster) => loaded.map_err(failed),
             () = cancelled => Err(LocalError::Cancelled),

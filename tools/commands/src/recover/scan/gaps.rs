@@ -15,12 +15,12 @@ use crate::error::{CommandError, failure};
 use crate::output::eprint;
 use crate::recover::ranges::{Overlay, Source};
 use crate::recover::report::item_name;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{StoredHeader, Timestamp};
 use evenkeel_storage::engine::offline::UnreadablePage;
 use evenkeel_storage::item_hash;
-use std::collections::BTreeMap;
 
 /// Key ranges, in order and without overlap.
 #[derive(Default)]
@@ -34,7 +34,7 @@ pub struct Gaps<'a> {
     /// The end of the key range.
     upper: Option<&'a [u8]>,
     /// The unreadable pages of `best`, by their first block.
-    pages: BTreeMap<u64, UnreadablePage>,
+    pages: SortedMap<u64, UnreadablePage>,
     /// Where every source that was read has unreadable pages.
     ranges: Ranges,
     /// The sum of the hashes of the tree's rows that are not found yet, including any outside the key range. It is

@@ -3,8 +3,8 @@
 use super::{Scanner, Window};
 use crate::error::CommandError;
 use crate::recover::ranges::{Overlay, Source};
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_storage::engine::offline::{PageProof, UnreadablePage};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// A page whose proof is under way.
@@ -35,7 +35,7 @@ pub async fn proven<'a>(
     for page in pages {
         claims.extend(Claim::begin(scanner, best, page).await);
     }
-    claims.sort_by(|one, other| one.lower.cmp(&other.lower));
+    claims.sort_indirect_by(|one, other| one.lower.cmp(&other.lower));
     if older.replica.is_some() {
         for mut claim in std::mem::take(&mut claims) {
             if claim.add_replica(scanner, best, older).await {
@@ -128,8 +128,8 @@ impl<'a> Claim<'a> {
     }
 }
 
-fn candidates(window: &Window) -> BTreeMap<&[u8], Candidate> {
-    let mut candidates = BTreeMap::<&[u8], Candidate>::new();
+fn candidates(window: &Window) -> SortedMap<&[u8], Candidate> {
+    let mut candidates = SortedMap::<&[u8], Candidate>::new();
     for (key, image) in &window.chunk.hidden {
         candidates.entry(key).or_default().versions.push(Rc::clone(image));
     }

@@ -3,6 +3,7 @@
 use super::gateways::check_address;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use evenkeel_model::catalogue::pairing::{PeerRegion, check_region_name};
+use evenkeel_model::toml_file;
 use evenkeel_process::Certificate;
 use evenkeel_process::config::cluster_id;
 use evenkeel_trust::Fingerprint;
@@ -34,7 +35,7 @@ pub fn read(path: &Path) -> Result<PeerRegion, String> {
 }
 
 fn parse(text: &str) -> Result<PeerRegion, String> {
-    let file: PairingFile = toml::from_str(text).map_err(|error| error.message().to_owned())?;
+    let file: PairingFile = toml_file::from_str(text).map_err(|error| error.message().to_owned())?;
     check_region_name(&file.region)?;
     let cluster = cluster_id(&file.cluster).map_err(|_| "cluster must be 32 hexadecimal digits")?;
     if file.gateways.is_empty() {

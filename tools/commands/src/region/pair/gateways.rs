@@ -3,6 +3,7 @@
 use clap::Args;
 use evenkeel_client_core::ClusterState;
 use evenkeel_model::catalogue::pairing::Gateway;
+use evenkeel_model::cold::SortedSet;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
 use evenkeel_process::config::{in_url, is_host};
 use std::collections::BTreeSet;
@@ -50,7 +51,7 @@ impl GatewayArguments {
     pub fn choose(&self, cluster: &ClusterState, current: &[Gateway]) -> Result<Vec<Gateway>, String> {
         let nodes =
             || cluster.nodes.iter().filter(|node| node.life != NodeStatus::Gone).map(|node| &node.address);
-        let mut ports: BTreeSet<(&str, u16)> = nodes()
+        let mut ports: SortedSet<(&str, u16)> = nodes()
             .flat_map(|node| (0..node.shards).map(move |shard| (node.host.as_str(), node.port_base + shard)))
             .collect();
         let mut gateways = Vec::<Gateway>::new();

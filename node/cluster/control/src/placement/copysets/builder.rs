@@ -4,6 +4,7 @@ use super::quotas::Quotas;
 use crate::limits::REPLICAS;
 use crate::placement::topology::{Copyset, Topology, scatter};
 use crate::slices::Slices;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{NodeId, ShardAddr};
 use std::collections::HashMap;
 
@@ -39,7 +40,7 @@ pub(super) async fn build(
     let mut left = free.into_iter().flatten();
     slices.for_each(0..count, |set| builder.fill_by_exchange(set, &mut left)).await;
     slices.for_each(kept..count, |set| builder.spread(set)).await;
-    builder.sets.iter_mut().for_each(|set| set.sort_unstable());
+    builder.sets.iter_mut().for_each(|set| set.sort_indirect());
     builder.sets.into_iter().filter_map(|set| set.try_into().ok()).collect()
 }
 
@@ -52,7 +53,7 @@ impl Builder {
     fn keep(&mut self, triple: &Copyset, count: usize) -> bool {
         let mut cores: Vec<ShardAddr> =
             triple.iter().copied().filter(|&core| self.quotas.is_free(core)).collect();
-        cores.sort_by_key(|&core| self.quotas.zone(core));
+        cores.sort_indirect_by_key(|&core| self.quotas.zone(core));
         cores.dedup_by_key(|core| self.quotas.zone(*core));
         if cores.len() != count || self.sets.len() == self.quotas.copysets {
             return false;

@@ -2,6 +2,7 @@
 
 use crate::limits::REPLICAS;
 use crate::placement::topology::Topology;
+use evenkeel_model::cold::IndirectSort;
 use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use std::collections::HashMap;
 
@@ -51,7 +52,7 @@ impl Quotas {
                 quota.cores.extend((0..shards).map(|shard| ShardAddr { node, shard: ShardId(shard as u16) }));
                 quotas.nodes.insert(node, NodeQuota { zone, share, taken: vec![0; shards], extra });
             }
-            quota.cores.sort_unstable_by_key(|core| (core.shard, core.node));
+            quota.cores.sort_indirect_by_key(|core| (core.shard, core.node));
             quotas.zones.push(quota);
         }
         quotas
@@ -91,7 +92,7 @@ impl Quotas {
 /// The positions of each zone: in proportion to its cores, but at most one per copyset.
 fn zone_shares(sizes: &[usize], copysets: usize) -> Vec<usize> {
     let mut order: Vec<usize> = (0..sizes.len()).collect();
-    order.sort_by_key(|&zone| sizes[zone]);
+    order.sort_indirect_by_key(|&zone| sizes[zone]);
     let (mut positions, mut cores) = (REPLICAS * copysets, sizes.iter().sum::<usize>());
     let mut shares = vec![0; sizes.len()];
     for &zone in order.iter().rev() {

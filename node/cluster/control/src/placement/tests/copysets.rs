@@ -1,6 +1,7 @@
 //! Plans for clusters with copysets.
 
 use super::*;
+use std::collections::BTreeMap;
 
 fn cluster(zones: &[&str], shards: usize, groups: usize) -> World {
     let mut world = World::new(zones);

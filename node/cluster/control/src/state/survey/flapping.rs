@@ -7,8 +7,8 @@
 //! Other nodes pause for a few seconds, too briefly to be declared down, and lose their members each time. One or two
 //! pauses count as restarts. A node that keeps pausing receives no new replicas but keeps its existing ones.
 
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{NodeId, NodeStatus};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Losses further apart than this are separate episodes.
@@ -23,7 +23,7 @@ const LOST_AFTER_MS: u64 = 300_000;
 const EPISODES_MIN: u32 = 3;
 
 /// Recent member losses, by node.
-type FlapHistory = BTreeMap<NodeId, FlapPeriod>;
+type FlapHistory = SortedMap<NodeId, FlapPeriod>;
 
 /// Nodes that recently lost members without being down.
 #[derive(Debug, Default)]

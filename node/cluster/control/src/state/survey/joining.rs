@@ -5,10 +5,10 @@
 use crate::limits::NODE_DOWN_AFTER;
 use crate::placement::Share;
 use evenkeel_model::NodeId;
-use std::collections::BTreeMap;
+use evenkeel_model::cold::SortedMap;
 
 #[derive(Default)]
-pub(crate) struct JoiningNodes(BTreeMap<NodeId, Joining>);
+pub(crate) struct JoiningNodes(SortedMap<NodeId, Joining>);
 
 struct Joining {
     asked_ns: u64,

@@ -6,8 +6,8 @@
 use crate::placement::{GroupView, NodeView};
 use crate::slices::Slices;
 use evenkeel_model::backoff::Backoff;
+use evenkeel_model::cold::SortedMap;
 use evenkeel_model::{MemberKind, NodeStatus, PartitionId, ShardAddr};
-use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 /// The first delay; longer than it takes to suspect a stopped node.
@@ -19,7 +19,7 @@ const RESET_AFTER: Duration = Duration::from_secs(600);
 
 /// The delay of each replica in a leader zone that does not lead, or recently did not.
 #[derive(Default)]
-pub(crate) struct ReturnDelays(BTreeMap<(PartitionId, ShardAddr), ReturnDelay>);
+pub(crate) struct ReturnDelays(SortedMap<(PartitionId, ShardAddr), ReturnDelay>);
 
 struct ReturnDelay {
     backoff: Backoff,
@@ -44,7 +44,7 @@ impl ReturnDelays {
         slices: Slices<'_>,
     ) {
         let up = nodes.iter().filter(|node| node.status == NodeStatus::Up);
-        let zones: HashMap<_, _> = up.map(|node| (node.id, node.zone.as_str())).collect();
+        let zones: SortedMap<_, _> = up.map(|node| (node.id, node.zone.as_str())).collect();
         for group in groups {
             slices.yield_if_due().await;
             let Some((zone, leader)) = group.leader_zone.as_deref().zip(group.leader) else { continue };

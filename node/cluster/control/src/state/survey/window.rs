@@ -3,12 +3,13 @@
 use crate::catalogue::view::{CatalogueView, Subset};
 use crate::slices::Slices;
 use evenkeel_model::PartitionId;
-use std::collections::{BTreeMap, BTreeSet};
+use evenkeel_model::cold::SortedMap;
+use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// The last group selected from each subset.
 #[derive(Default)]
-pub(crate) struct Window(BTreeMap<Subset, PartitionId>);
+pub(crate) struct Window(SortedMap<Subset, PartitionId>);
 
 impl Window {
     /// Adds about `count` groups to `selected`, in equal parts from each subset. Each subset rotates, so blocked groups

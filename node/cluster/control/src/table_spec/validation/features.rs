@@ -5,6 +5,7 @@ use super::is_name;
 use crate::error::ControlError;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus};
 use evenkeel_model::catalogue::{TableFeatures, TableRow};
+use evenkeel_model::cold::{CollectByInsert, SortedMap};
 use evenkeel_model::index::{IndexKey, Projection};
 use evenkeel_model::limits::{
     FEATURES_BYTES_MAX, GLOBAL_INDEXES_MAX, INDEX_KEY_ATTRIBUTES_MAX, KEY_ATTRIBUTE_NAME_BYTES_MAX,
@@ -12,7 +13,7 @@ use evenkeel_model::limits::{
     VECTOR_INDEXES_MAX,
 };
 use evenkeel_model::{KeyAttribute, KeyType};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Checks a table's features against its schema.
 pub(crate) fn check_features(table: &TableRow) -> Result<(), ControlError> {
@@ -63,7 +64,7 @@ fn key_fault(table: &TableRow) -> Option<String> {
              {INDEX_KEY_ATTRIBUTES_MAX} sort attributes, all distinct"
         ));
     }
-    let mut types: BTreeMap<&str, KeyType> = BTreeMap::new();
+    let mut types: SortedMap<&str, KeyType> = SortedMap::new();
     typed_attributes(table).find_map(|KeyAttribute { name, key_type }| {
         if name.is_empty() || name.len() > KEY_ATTRIBUTE_NAME_BYTES_MAX {
             return Some(format!("a key attribute name must have 1 to {KEY_ATTRIBUTE_NAME_BYTES_MAX} bytes"));
@@ -84,7 +85,7 @@ fn vector_fault(table: &TableRow) -> Option<String> {
     if table.features.vectors().count() > VECTOR_INDEXES_MAX {
         return Some(format!("a table can have at most {VECTOR_INDEXES_MAX} vector indexes"));
     }
-    let mut dimensions = BTreeMap::new();
+    let mut dimensions = SortedMap::new();
     table.features.vectors().filter(|(index, _)| index.status != IndexStatus::Deleting).find_map(
         |(_, index)| {
             let (attribute, mut names) = (&index.attribute, BTreeSet::new());
@@ -111,7 +112,7 @@ fn vector_fault(table: &TableRow) -> Option<String> {
 
 fn is_valid(key: &IndexKey) -> bool {
     let names: BTreeSet<&str> =
-        key.partition.iter().chain(&key.sort).map(|attribute| attribute.name.as_str()).collect();
+        key.partition.iter().chain(&key.sort).map(|attribute| attribute.name.as_str()).collect_by_insert();
     (1..=INDEX_KEY_ATTRIBUTES_MAX).contains(&key.partition.len())
         && key.sort.len() <= INDEX_KEY_ATTRIBUTES_MAX
         && names.len() == key.partition.len() + key.sort.len()
