@@ -1,6 +1,10 @@
 //! Executes the commands of docs/disaster-recovery.md, one disaster after the other, on the machines of `machines.sh`.
 
-use evenkeel_cluster_tests::{binary, data_directory};
+use evenkeel_archive::Watermarks;
+use evenkeel_cluster_tests::cluster::read_toml;
+use evenkeel_cluster_tests::http::now_s;
+use evenkeel_cluster_tests::{binary, block_until, data_directory};
+use evenkeel_objects::Store;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs;
@@ -79,6 +83,22 @@ impl Site {
         self.items.extend(items);
     }
 
+    /// Waits until the archive alone can restore the present. Shards are no measure of that: one that has handed its
+    /// partitions to others writes no more watermarks.
+    fn until_archived(&self) {
+        let root = self.directory.path();
+        let description = read_toml(&root.join("evenkeel-cluster/cluster.toml"));
+        let cluster = description["id"].as_str().and_then(|id| id.parse().ok()).expect("init wrote an id");
+        let store = Store::directory(&root.join("archive")).expect("the directory exists");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        // A restore point is rounded down to a whole second.
+        let needed_ns = (now_s().unsigned_abs() + 1) * 1_000_000_000;
+        block_until!(
+            stored = runtime.block_on(Watermarks::read(&store, cluster)).expect("the archive is readable"),
+            stored.as_ref().is_some_and(|all| all.partitions.values().all(|one| one.time.0 >= needed_ns))
+        );
+    }
+
     fn check(&self, table: &str) {
         let found = self.run(&format!("evenkeel export --table {table}"));
         assert_eq!(found.lines().map(str::to_owned).collect::<BTreeSet<_>>(), self.items);
@@ -138,13 +158,7 @@ fn the_runbooks_keep_every_item() {
     site.check("voyages");
     site.kill("db2 db4");
 
-    // Watermarks trail the clock, so wait until each shard has uploaded three more.
-    site.run(
-        "for round in 1 2 3; do
-             touch now
-             while find archive/*/watermark -type f ! -newer now | grep .; do sleep 0.2; done
-         done",
-    );
+    site.until_archived();
     site.kill("db1 db5 db6");
     site.follow("All machines are lost");
     site.check("voyages");
