@@ -14,7 +14,7 @@ use crate::release::PYTHON_PACKAGE;
 use crate::run::{Call, SummaryFormat};
 use crate::test::{Profile, Tier};
 use crate::workspace::Workspace;
-use crate::{build_checks, compile_times, deny, layers, package, scripts, test, tidy};
+use crate::{build_checks, compile_times, deny, layers, machine_code, package, scripts, test, tidy};
 
 /// Commands that README.md promises to work.
 const TEST: &str = "cargo xtask test --quick";
@@ -45,6 +45,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
         ("build", measured("cargo test --workspace --no-run")),
         ("rebuild", Box::new(|| build_checks::nothing_is_rebuilt(workspace))),
         ("copies", Box::new(|| build_checks::client_is_compiled_once(&program))),
+        ("size", Box::new(|| machine_code::TEST.check(&program))),
         ("needs", Box::new(|| package::check_libraries(workspace))),
         ("test", Box::new(|| run_tests(workspace, arguments))),
         ("program", Box::new(|| program_and_compiler_checks(workspace, &program))),

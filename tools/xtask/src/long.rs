@@ -120,6 +120,8 @@ enum Part {
     Prometheus,
     /// An aarch64 build under QEMU: the demo, the tests of formats and SIMD kernels, and data written on x86-64
     Arm,
+    /// The machine code of `cargo run` and of `cargo install`, against their limits
+    Size,
     /// Every lock file against RustSec's security advisories; needs cargo-deny and the network
     Advisories,
 }
@@ -147,7 +149,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     let mut counts = TestCounts::default();
     let mut outcome = Ok(());
     for call in calls {
-        let closing = if call.words[0] == "bash" { SummaryFormat::Plain } else { SummaryFormat::Cargo };
+        let is_plain = call.words[0] == "bash" || call.words[1] == "xtask";
+        let closing = if is_plain { SummaryFormat::Plain } else { SummaryFormat::Cargo };
         let (more, result) = call.run_counted(&workspace.root, closing);
         counts += more;
         outcome = result;
@@ -262,6 +265,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             let seeds = arguments.configure(Call::new(line).with("EVENKEEL_LONG", 1));
             [vec![seeds], on_program(Call::new("bash tests/cluster/regions/run.sh"))].concat()
         }
+        Part::Size => vec![Call::new("cargo xtask size")],
         Part::Advisories => vec![Call::new("bash tools/xtask/advisories.sh")],
         Part::Powercut => on_program(Call::new("bash tests/cluster/powercut/run.sh")),
     }

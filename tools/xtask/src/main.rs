@@ -11,6 +11,7 @@ mod failure;
 mod figures;
 mod layers;
 mod long;
+mod machine_code;
 mod package;
 mod release;
 mod run;
@@ -45,6 +46,8 @@ enum Command {
     Ci(ci::Arguments),
     /// Check the dependency rules of ARCHITECTURE.md
     Layers,
+    /// Build the program as `cargo run` and `cargo install` do, and limit its machine code
+    Size,
     /// Check licences, banned crates, sources and reasons against deny.toml
     Deny,
     /// Check module docs, lengths, leftovers
@@ -83,6 +86,7 @@ fn run(line: CommandLine) -> Result<(), Failure> {
     match &line.command {
         Command::Ci(arguments) => ci::run(&workspace, arguments),
         Command::Layers => layers::run(&workspace),
+        Command::Size => machine_code::check_user_builds(&workspace),
         Command::Deny => deny::run(&workspace),
         Command::Tidy => tidy::run(&workspace),
         Command::Scripts => scripts::run(&workspace),
