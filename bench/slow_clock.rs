@@ -3,20 +3,22 @@
 //! Callgrind runs a program about a hundred times slower. On a real clock, heartbeats would then cost as much as the
 //! requests, timers would fire between any two of them, and leaders would lose their leases.
 //!
-//! `COST_CLOCK_ORIGIN` is the Unix time, in nanoseconds, from which the clocks of all processes run slowly. Only the calls
-//! with which Evenkeel's portable backend, tokio and std wait are stretched. Any other wait ends early.
+//! `COST_CLOCK` names a file with the [`Schedule`] that all processes share. Only the calls with which Evenkeel's portable
+//! backend, tokio and std wait are stretched. Any other wait ends early.
 
 #![expect(unsafe_code, reason = "interposes C functions, only in processes that a benchmark starts")]
 
 use std::ffi::{CStr, c_char, c_int, c_long};
+use std::fs::File;
+use std::os::fd::AsRawFd;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{LazyLock, OnceLock};
 use std::{env, mem, ptr};
 
-/// A higher factor would lengthen the startup, which waits for elections.
-const SLOWDOWN: i64 = 20;
 const SECOND_NS: i64 = 1_000_000_000;
 const RTLD_NEXT: isize = -1;
-const CLOCK_REALTIME: c_int = 0;
+const PROT_READ: c_int = 1;
+const MAP_SHARED: c_int = 1;
 const CLOCK_MONOTONIC: c_int = 1;
 /// The CPU time of this process and thread. The clocks of others have negative ids.
 const CPU_CLOCKS: [c_int; 2] = [2, 3];
@@ -41,8 +43,48 @@ impl Timespec {
     }
 }
 
+/// When the clocks slow down, on the real monotonic clock, and by what factor.
+#[repr(C)]
+struct Schedule {
+    startup_slowdown: i64,
+    counting_slowdown: i64,
+    startup_ns: i64,
+    /// `i64::MAX` until the startup is over.
+    counting_ns: AtomicI64,
+}
+
+impl Schedule {
+    /// How far the slow clocks are behind at this real time.
+    fn lag_ns(&self, real_ns: i64) -> i64 {
+        let end_of_startup_ns = self.counting_ns.load(Ordering::Relaxed).min(real_ns);
+        let starting_ns = end_of_startup_ns - self.startup_ns;
+        let counting_ns = real_ns - end_of_startup_ns;
+        let slow_ns = starting_ns / self.startup_slowdown + counting_ns / self.counting_slowdown;
+        starting_ns + counting_ns - slow_ns
+    }
+
+    fn slowdown(&self) -> i64 {
+        match self.counting_ns.load(Ordering::Relaxed) {
+            i64::MAX => self.startup_slowdown,
+            _ => self.counting_slowdown,
+        }
+    }
+}
+
+static SCHEDULE: LazyLock<&Schedule> = LazyLock::new(|| {
+    let path = env::var_os("COST_CLOCK").expect("COST_CLOCK is set");
+    let file = File::open(path).expect("COST_CLOCK names a file");
+    // SAFETY: a new mapping at an address of the kernel's choice changes no existing memory.
+    let address = unsafe { mmap(0, size_of::<Schedule>(), PROT_READ, MAP_SHARED, file.as_raw_fd(), 0) };
+    assert_ne!(address, usize::MAX, "the schedule can be mapped");
+    // SAFETY: the mapping is aligned, large enough and never removed.
+    unsafe { &*(address as *const Schedule) }
+});
+
 unsafe extern "C" {
     fn dlsym(handle: isize, name: *const c_char) -> usize;
+    fn mmap(address: usize, bytes: usize, protection: c_int, flags: c_int, file: c_int, offset: i64)
+    -> usize;
 }
 
 /// Finds libc's function of this name, whose pointer type must be `F`.
@@ -64,23 +106,19 @@ fn real_ns(clock: c_int) -> Option<i64> {
     (clock_gettime(clock, &mut time) == 0).then(|| time.ns())
 }
 
-/// The origin, on the monotonic clock.
-static ORIGIN_NS: LazyLock<i64> = LazyLock::new(|| {
-    let unix_ns = env::var("COST_CLOCK_ORIGIN").ok().and_then(|text| text.parse::<i64>().ok());
-    let age_ns = real_ns(CLOCK_REALTIME).zip(unix_ns).map_or(0, |(now, origin)| now - origin);
-    real_ns(CLOCK_MONOTONIC).unwrap_or_default() - age_ns
-});
+fn monotonic_ns() -> i64 {
+    real_ns(CLOCK_MONOTONIC).expect("Linux has this clock")
+}
 
 #[unsafe(no_mangle)]
 extern "C" fn clock_gettime(clock: c_int, time: &mut Timespec) -> c_int {
-    let origin_ns = *ORIGIN_NS;
     let Some(now_ns) = real_ns(clock) else { return -1 };
-    let elapsed_ns = match clock {
-        CLOCK_MONOTONIC => now_ns - origin_ns,
+    let lag_ns = match clock {
+        CLOCK_MONOTONIC => SCHEDULE.lag_ns(now_ns),
         _ if clock < 0 || CPU_CLOCKS.contains(&clock) => 0,
-        _ => real_ns(CLOCK_MONOTONIC).unwrap_or(origin_ns) - origin_ns,
+        _ => SCHEDULE.lag_ns(monotonic_ns()),
     };
-    *time = Timespec::from_ns(now_ns - elapsed_ns + elapsed_ns / SLOWDOWN);
+    *time = Timespec::from_ns(now_ns - lag_ns);
     0
 }
 
@@ -89,7 +127,7 @@ unsafe extern "C" fn epoll_wait(epoll: c_int, events: usize, count: c_int, timeo
     static ORIGINAL: OnceLock<unsafe extern "C" fn(c_int, usize, c_int, c_int) -> c_int> = OnceLock::new();
     // SAFETY: that is its signature.
     let epoll_wait = unsafe { original(&ORIGINAL, c"epoll_wait") };
-    let timeout_ms = timeout_ms.saturating_mul(SLOWDOWN as c_int).max(-1);
+    let timeout_ms = timeout_ms.saturating_mul(SCHEDULE.slowdown() as c_int).max(-1);
     // SAFETY: the other arguments are the caller's.
     unsafe { epoll_wait(epoll, events, count, timeout_ms) }
 }
@@ -100,7 +138,7 @@ unsafe extern "C" fn ppoll(polls: usize, count: usize, timeout: Option<&Timespec
         OnceLock::new();
     // SAFETY: that is its signature.
     let ppoll = unsafe { original(&ORIGINAL, c"ppoll") };
-    let timeout = timeout.map(|timeout| Timespec::from_ns(timeout.ns().saturating_mul(SLOWDOWN)));
+    let timeout = timeout.map(|timeout| Timespec::from_ns(timeout.ns().saturating_mul(SCHEDULE.slowdown())));
     // SAFETY: the other arguments are the caller's.
     unsafe { ppoll(polls, count, timeout.as_ref(), mask) }
 }
@@ -121,9 +159,10 @@ unsafe extern "C" fn syscall(
     let syscall = unsafe { original(&ORIGINAL, c"syscall") };
     let has_deadline = number == SYS_FUTEX && b as c_int == FUTEX_WAIT_BITSET_PRIVATE && !d.is_null();
     let deadline = has_deadline.then(|| {
+        let now_ns = monotonic_ns();
         // SAFETY: the fourth argument of that operation points to its deadline.
-        let slow_ns = unsafe { *d }.ns() - *ORIGIN_NS;
-        Timespec::from_ns(slow_ns.saturating_mul(SLOWDOWN).saturating_add(*ORIGIN_NS))
+        let wait_ns = unsafe { *d }.ns() - (now_ns - SCHEDULE.lag_ns(now_ns));
+        Timespec::from_ns(wait_ns.max(0).saturating_mul(SCHEDULE.slowdown()).saturating_add(now_ns))
     });
     // SAFETY: the other arguments are the caller's.
     unsafe { syscall(number, a, b, c, deadline.as_ref().map_or(d, ptr::from_ref), e, f) }
@@ -136,7 +175,8 @@ static CONSTRUCTOR: extern "C" fn() = start;
 /// Initialises what `syscall` needs before there is a second thread, which would wait for that by calling `syscall`.
 extern "C" fn start() {
     const SYS_GETPID: c_long = if cfg!(target_arch = "x86_64") { 39 } else { 172 };
-    LazyLock::force(&ORIGIN_NS);
+    LazyLock::force(&SCHEDULE);
+    monotonic_ns();
     // SAFETY: that call reads no argument.
     unsafe { syscall(SYS_GETPID, 0, 0, 0, ptr::null(), 0, 0) };
 }

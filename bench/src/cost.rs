@@ -43,8 +43,9 @@ pub struct CostArguments {
     /// Requests to measure, separated by commas [default: all].
     #[arg(long, value_name = "NAMES", value_delimiter = ',', ignore_case = true)]
     rows: Vec<Request>,
-    /// Numbers of requests in flight, separated by commas.
+    /// Numbers of requests in flight, separated by commas [default with --instructions: 1,32].
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_value = "1,64")]
+    #[arg(default_values_if("instructions", "true", ["1", "32"]))]
     #[arg(value_parser = value_parser!(u32).range(1..=1024))]
     in_flight: Vec<u32>,
     /// Measure only the counts, or only CPU time.
@@ -186,7 +187,7 @@ pub fn run(arguments: &CostArguments) -> Result<(), BenchError> {
         return arguments.print(&flushes::measure(arguments, &sides, plan.rounds)?);
     }
     if arguments.instructions.instructions {
-        return arguments.print(&instructions::measure(arguments, &sides[0].program)?);
+        return instructions::run(arguments, &sides[0].program);
     }
     // Each HTTP request in flight has its own connection.
     evenkeel_driver::raise_limits();

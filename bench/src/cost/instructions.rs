@@ -1,7 +1,8 @@
 //! `evenkeel bench cost --instructions`: instructions and simulated cache misses per item, counted by callgrind.
 //!
 //! Timings vary by more than most optimisations gain, but these counts repeat. The table is loaded at full speed, and the
-//! nodes are then restarted under callgrind, on a slow clock. Idle work is thus too little to subtract.
+//! nodes are then restarted under callgrind, on a slow clock. Periodic work then falls into few rounds, which are
+//! left out.
 
 mod callgrind;
 mod report;
@@ -26,15 +27,14 @@ use evenkeel_client_core::{ClientConfig, CreateTable};
 use evenkeel_load::{Dataset, Kind};
 use evenkeel_model::KeyType;
 use evenkeel_model::catalogue::Throughput;
-use evenkeel_model::cold::SortedMap;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use report::{Label, Report, Role};
 use serde::{Deserialize, Serialize};
-use slow_clock::SlowClock;
-use std::collections::BTreeSet;
+use slow_clock::{COUNTING_SLOWDOWN, SlowClock};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use waves::{Destination, GROUP_ITEMS, Generator, Load};
 
 const IN_FLIGHT_MAX: u32 = 256;
@@ -42,13 +42,17 @@ const IN_FLIGHT_MAX: u32 = 256;
 const WARM_ITEMS: u64 = (IN_FLIGHT_MAX * GROUP_ITEMS) as u64;
 /// Ten times the memory of [`COLD_MEMORY`].
 const COLD_ITEMS: u64 = 10 * (17 << 20) / ITEM_BYTES as u64;
-/// Overwriting this many takes two folds.
-const COLD_OVERWRITES: u32 = (COLD_ITEMS * 3 / 4) as u32;
-const ROUNDS: usize = 3;
-/// Items per round with one request in flight, and with more.
-const ROUND_ITEMS: [u32; 2] = [400, 960];
-/// Followers apply the last writes within this time.
+/// The overwrites from the start of one fold to that of the next.
+const FOLD_OVERWRITES: u32 = (COLD_ITEMS * 3 / 8) as u32;
+/// The highest of them is discarded.
+const ROUNDS: usize = 4;
+/// A client spreads its look-ups over three nodes in a cycle of this length. A round has whole cycles.
+const LOOKUP_CYCLE: u32 = 144;
+/// The slower follower has handled the last wave within this time.
 const DRAIN: Duration = Duration::from_millis(200);
+/// A node takes a change of its clock's rate for a pause. It trusts its leases again after this time on that clock.
+const RECALIBRATION: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// valgrind blocks all threads while one waits in io_uring, and hides the CPU's invariant clock, without which a read asks
 /// the followers. Everything looks like a stall there, and would be logged.
 const NODE_VARIABLES: [(&str, &str); 3] = [
@@ -120,6 +124,21 @@ impl Case {
         }
     }
 
+    /// Waves need more requests, because their batches vary.
+    fn round_requests(self, in_flight: u32) -> u32 {
+        let wave_cycles = match self {
+            Case::Get | Case::ColdGet => 8,
+            Case::Put | Case::ColdPut | Case::Update | Case::Batch | Case::Transaction => 4,
+            Case::Query | Case::Scan => 2,
+        };
+        let lookups_per_request = match self {
+            Case::Query | Case::Scan => 1,
+            _ => waves::items_per_request(self.kind()),
+        };
+        let cycles = if in_flight == 1 { 1 } else { wave_cycles };
+        (cycles * LOOKUP_CYCLE).div_ceil(lookups_per_request)
+    }
+
     fn is_cold(self) -> bool {
         matches!(self, Case::ColdGet | Case::ColdPut)
     }
@@ -129,7 +148,8 @@ impl Case {
 struct Testbed {
     /// The nodes in the order of their ids, and then the router.
     profilers: Vec<Profiler>,
-    config: ClientConfig,
+    has_one_partition: bool,
+    trusts_leases: bool,
     dataset: Dataset,
     router_url: String,
     access_key: AccessKey,
@@ -142,14 +162,23 @@ fn chosen_or_all<T: ValueEnum>(chosen: &[T]) -> &[T] {
     if chosen.is_empty() { T::value_variants() } else { chosen }
 }
 
-pub(super) fn measure(arguments: &CostArguments, program: &Path) -> Result<Report, BenchError> {
-    let InstructionArguments { cases, interfaces, since, .. } = &arguments.instructions;
-    let widest = arguments.in_flight.iter().copied().max().unwrap_or(1);
-    if widest > IN_FLIGHT_MAX {
+/// Counts the chosen cases and prints the report. If a case fails, those before it are still printed.
+pub(super) fn run(arguments: &CostArguments, program: &Path) -> Result<(), BenchError> {
+    if arguments.in_flight.iter().any(|&in_flight| in_flight > IN_FLIGHT_MAX) {
         let reason = format!("with --instructions, the limit is {IN_FLIGHT_MAX}");
         return Err(BenchError::Argument { flag: "--in-flight", reason });
     }
-    let mut report = Report::new(program, callgrind::version()?, since.as_deref())?;
+    let mut report = Report::new(program, callgrind::version()?, arguments.instructions.since.as_deref())?;
+    let outcome = measure(arguments, program, &mut report);
+    if !report.is_empty() {
+        arguments.print(&report)?;
+    }
+    outcome
+}
+
+fn measure(arguments: &CostArguments, program: &Path, report: &mut Report) -> Result<(), BenchError> {
+    let InstructionArguments { cases, interfaces, .. } = &arguments.instructions;
+    let widest = arguments.in_flight.iter().copied().max().unwrap_or(1);
     for is_cold in [false, true] {
         let cases = Vec::from_iter(chosen_or_all(cases).iter().filter(|case| case.is_cold() == is_cold));
         if cases.is_empty() {
@@ -167,7 +196,7 @@ pub(super) fn measure(arguments: &CostArguments, program: &Path) -> Result<Repor
             }
         }
     }
-    Ok(report)
+    Ok(())
 }
 
 impl Testbed {
@@ -184,7 +213,11 @@ impl Testbed {
         let dataset =
             Dataset { group: GROUP_ITEMS, ..Dataset::new(items::TABLE, item_count, ITEM_BYTES as u32) };
         fill(&nodes, &config, &dataset, arguments.partitions.unwrap_or(1))?;
+        if is_cold {
+            overwrite(&nodes, &dataset)?;
+        }
         let access_key = create_user(&nodes, &config)?;
+        let has_one_partition = partition_count(&config, &dataset.table)? == 1;
 
         let (directory, clock) = (nodes.path(""), SlowClock::start().phase(PHASE)?);
         block_on(nodes.restart(program, &|name| {
@@ -198,22 +231,57 @@ impl Testbed {
         let names = ["node-1", "node-2", "node-3", "router"];
         let attach = |(name, pid)| Profiler::attach(directory.join(name), pid);
         let profilers = names.into_iter().zip(nodes.pids()).map(attach).collect();
-        Ok(Testbed { profilers, config, dataset, router_url, access_key, clock, nodes })
+        let testbed = Testbed {
+            profilers,
+            has_one_partition,
+            trusts_leases: false,
+            dataset,
+            router_url,
+            access_key,
+            clock,
+            nodes,
+        };
+        // Elections would take minutes on the slower clock.
+        testbed.start_reader()?.run(1)?;
+        testbed.clock.begin_counting().phase(PHASE)?;
+        Ok(testbed)
+    }
+
+    /// Its waves reach the leaders of all partitions.
+    fn start_reader(&self) -> Result<Generator, BenchError> {
+        let in_flight = if self.has_one_partition { 1 } else { IN_FLIGHT_MAX };
+        Ok(self.start_generator(Label { case: Case::Get, interface: Interface::Http, in_flight })?.0)
+    }
+
+    /// Until this returns, a leader asks its followers before each read.
+    fn await_recalibration(&mut self) -> Result<(), BenchError> {
+        let mut reader = self.start_reader()?;
+        // A leader compares its clocks when it serves a read. The first two comparisons discard the former rate.
+        reader.run(1)?;
+        let deadline = Instant::now() + RECALIBRATION * COUNTING_SLOWDOWN;
+        while Instant::now() < deadline {
+            sleep(POLL_INTERVAL);
+            reader.run(1)?;
+        }
+        self.trusts_leases = true;
+        Ok(())
     }
 
     /// The work per item of each role, in each round.
     fn count(&mut self, label: Label) -> Result<SortedMap<Role, Vec<Profile>>, BenchError> {
         let Label { case, interface, in_flight } = label;
+        if !self.trusts_leases && !matches!(case.kind(), Kind::Put | Kind::BatchPut) {
+            self.await_recalibration()?;
+        }
         let wave_items = in_flight * waves::items_per_request(case.kind());
-        let (rounds, round_items) = match case {
-            Case::ColdPut => (1, COLD_OVERWRITES),
-            _ => (ROUNDS, ROUND_ITEMS[usize::from(in_flight > 1)]),
+        let round_waves = case.round_requests(in_flight).div_ceil(in_flight);
+        let (rounds, waves) = match case {
+            Case::ColdPut => (1, FOLD_OVERWRITES.div_ceil(wave_items)),
+            _ => (ROUNDS, round_waves),
         };
-        let waves = round_items.div_ceil(wave_items);
         let (mut generator, mut client) = self.start_generator(label)?;
         // Buffers, caches and the path's MTU settle, and callgrind translates the code.
-        generator.run(waves.div_ceil(4))?;
-        let leaders = self.leaders()?;
+        generator.run(round_waves)?;
 
         let (nodes, [router]) = self.profilers.split_at_mut(3) else { unreachable!("there is one router") };
         let mut profilers = Vec::from_iter(nodes.iter_mut().chain([client.as_mut().unwrap_or(router)]));
@@ -225,12 +293,9 @@ impl Testbed {
             sleep(DRAIN);
             let totals = callgrind::dump(&mut profilers)?;
             let per_item = totals.chunks(1).map(|one| Profile::sum(one, 1.0 / f64::from(waves * wave_items)));
-            for (role, profile) in by_role(Vec::from_iter(per_item), &leaders, interface) {
+            for (role, profile) in by_role(Vec::from_iter(per_item), self.has_one_partition, interface) {
                 counts.entry(role).or_default().push(profile);
             }
-        }
-        if self.leaders()? != leaders {
-            return Err("the table's leader has changed, perhaps because the machine is busy").phase(PHASE);
         }
         Ok(counts)
     }
@@ -239,8 +304,14 @@ impl Testbed {
     fn start_generator(&self, label: Label) -> Result<(Generator, Option<Profiler>), BenchError> {
         let Label { case, interface, in_flight } = label;
         let own = std::env::current_exe().phase(PHASE)?;
-        let load =
-            |destination| Load { destination, dataset: self.dataset.clone(), kind: case.kind(), in_flight };
+        let load = |destination| Load {
+            destination,
+            dataset: self.dataset.clone(),
+            kind: case.kind(),
+            in_flight,
+            // Otherwise the second interface would find all its items in the runs.
+            first_request: (interface as u32) << 28,
+        };
         match interface {
             Interface::Http => {
                 // Its signatures carry the time.
@@ -259,16 +330,11 @@ impl Testbed {
             }
         }
     }
+}
 
-    /// The indexes of the nodes that lead the table's partitions.
-    fn leaders(&self) -> Result<BTreeSet<usize>, BenchError> {
-        let partitions =
-            with_client(&self.config, async |client| client.admin().partitions().await.phase(PHASE))?;
-        let of_table = partitions.iter().filter(|partition| partition.table == self.dataset.table);
-        let replicas = of_table.flat_map(|partition| &partition.replicas);
-        let leaders = replicas.filter(|replica| replica.state.as_ref().is_ok_and(|report| report.leads));
-        Ok(leaders.map(|replica| replica.node.0 as usize - 1).collect())
-    }
+fn partition_count(config: &ClientConfig, table: &str) -> Result<usize, BenchError> {
+    let partitions = with_client(config, async |client| client.admin().partitions().await.phase(PHASE))?;
+    Ok(partitions.iter().filter(|partition| partition.table == table).count())
 }
 
 fn fill(nodes: &Nodes, config: &ClientConfig, dataset: &Dataset, partitions: u64) -> Result<(), BenchError> {
@@ -283,17 +349,34 @@ fn fill(nodes: &Nodes, config: &ClientConfig, dataset: &Dataset, partitions: u64
     })
 }
 
-/// Names the profiles of the three nodes and the caller. If several nodes lead, only their sum means anything.
+/// Overwrites random items until the table has runs and a fold in progress, as after a long time of writes.
+fn overwrite(nodes: &Nodes, dataset: &Dataset) -> Result<(), BenchError> {
+    const IN_FLIGHT: u32 = 64;
+    let load = Load {
+        destination: Destination::Cluster(nodes.path("client.toml")),
+        dataset: dataset.clone(),
+        kind: Kind::Put,
+        in_flight: IN_FLIGHT,
+        // Beyond those of the cases, which would otherwise find all their items in the runs.
+        first_request: 1 << 30,
+    };
+    let command = Command::new(std::env::current_exe().phase(PHASE)?);
+    Generator::start(command, &load)?.run(FOLD_OVERWRITES / IN_FLIGHT)
+}
+
+/// Names the profiles of the three nodes and the caller. With several partitions, only the nodes' sum means anything.
 fn by_role(
     mut profiles: Vec<Profile>,
-    leaders: &BTreeSet<usize>,
+    has_one_partition: bool,
     interface: Interface,
 ) -> Vec<(Role, Profile)> {
     let caller = if interface == Interface::Http { Role::Router } else { Role::Client };
     let mut roles = Vec::from_iter(profiles.pop().map(|profile| (caller, profile)));
     roles.push((Role::Nodes, Profile::sum(&profiles, 1.0)));
-    if let Some(&leader) = leaders.first().filter(|_| leaders.len() == 1) {
-        roles.push((Role::Leader, profiles.remove(leader)));
+    if has_one_partition {
+        // The leader works most. Asking the nodes would add to their counts.
+        profiles.sort_indirect_by(|one, other| one.events.instructions.total_cmp(&other.events.instructions));
+        roles.extend(profiles.pop().map(|leader| (Role::Leader, leader)));
         roles.push((Role::Follower, Profile::sum(&profiles, 0.5)));
     }
     roles

@@ -78,10 +78,12 @@ impl Nodes {
             nodes.launcher.spawn(&format!("node-{}", member.id), command, "node", &config)?;
         }
         nodes.until_ready(program).await?;
+        wait_for_catalogue(&native::config(&nodes.path("client.toml"))?).await?;
         Ok(nodes)
     }
 
     /// Kills the nodes, and starts each again with the command for its name, which must end in `program`.
+    /// Does not wait for the catalogue, because the nodes may be too slow for a client on this process's clock.
     pub async fn restart(
         &mut self,
         program: &Path,
@@ -103,7 +105,7 @@ impl Nodes {
                 .map_err(|error| format!("{} did not start a server: {error}", program.display()))
                 .phase(PHASE)?;
         }
-        wait_for_catalogue(&native::config(&self.path("client.toml"))?).await
+        Ok(())
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -34,6 +34,7 @@ pub struct Profile {
     #[serde(flatten)]
     pub events: Events,
     /// The instructions of each function, without those of its callees.
+    #[serde(default)]
     pub functions: SortedMap<String, f64>,
 }
 

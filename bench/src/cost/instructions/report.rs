@@ -37,6 +37,7 @@ pub enum Role {
 
 #[derive(Serialize, Deserialize)]
 pub struct Report {
+    #[serde(default)]
     binary: PathBuf,
     /// Counts are comparable only with the same compiler and profile.
     compiler: Option<String>,
@@ -46,13 +47,13 @@ pub struct Report {
     earlier: Option<Box<Report>>,
 }
 
-/// The median round of one role, per item.
+/// The median round of one role, per item. The highest round is left out.
 #[derive(Serialize, Deserialize)]
 struct Row {
     #[serde(flatten)]
     label: Label,
     role: Role,
-    /// The range of the rounds' instructions, as a share of the median; `None` for a single round.
+    /// The range of the rounds' instructions, as a share of the median. `None` for a single round.
     spread: Option<f64>,
     #[serde(flatten)]
     profile: Profile,
@@ -90,6 +91,10 @@ impl Report {
         for (role, mut rounds) in rounds_by_role {
             rounds
                 .sort_indirect_by(|one, other| one.events.instructions.total_cmp(&other.events.instructions));
+            // Periodic work only adds to a round.
+            if rounds.len() > 1 {
+                rounds.pop();
+            }
             let range = match &rounds[..] {
                 [least, .., most] => Some(most.events.instructions - least.events.instructions),
                 _ => None,
@@ -99,6 +104,10 @@ impl Report {
             let spread = range.map(|range| range / profile.events.instructions);
             self.instruction_rows.push(Row { label, role, spread, profile });
         }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.instruction_rows.is_empty()
     }
 
     fn earlier_row(&self, row: &Row) -> Option<&Row> {
@@ -158,6 +167,10 @@ impl fmt::Display for Report {
         }
         for row in &self.instruction_rows {
             let Some(earlier) = self.earlier_row(row) else { continue };
+            // The accepted counts have only totals.
+            if earlier.profile.functions.is_empty() {
+                continue;
+            }
             writeln!(f, "\nlargest changes of instructions: {}, {}", row.label, row.role_name())?;
             for (function, change) in row.changes_since(earlier) {
                 writeln!(f, "{change:>+8.0}  {function}")?;
@@ -193,7 +206,10 @@ mod tests {
         let earlier = report_of(&[&[("parse", 600.0), ("hash", 300.0), ("send", 100.0)]], None);
         fs::write(file.path(), serde_json::to_vec(&earlier).unwrap()).unwrap();
         let median = [("parse", 600.0), ("send", 160.0), ("probe", 40.0)];
-        let report = report_of(&[&[("parse", 816.0)], &median, &[("parse", 792.0)]], Some(file.path()));
+        let report = report_of(
+            &[&[("parse", 816.0)], &median, &[("timer", 9000.0)], &[("parse", 792.0)]],
+            Some(file.path()),
+        );
         let text = report.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(text.contains("rustc") && text.contains("cold-get http 1 leader 800 3.0 %"), "{text}");
         assert!(text.contains("-20.0 %") && text.ends_with("leader -300 hash +60 send +40 probe"), "{text}");

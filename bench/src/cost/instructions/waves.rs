@@ -34,6 +34,8 @@ pub struct Load {
     pub dataset: Dataset,
     pub kind: Kind,
     pub in_flight: u32,
+    /// The number of the first request, from which its items follow.
+    pub first_request: u32,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -100,7 +102,7 @@ pub fn serve(arguments: &StepArguments) -> Result<(), BenchError> {
 async fn send(target: impl Target, load: &Load) -> Result<(), BenchError> {
     let share = ThreadIndex { thread: 0, threads: 1, in_flight_max: load.in_flight };
     let session = target.connect(&load.dataset, share).await.phase(PHASE)?;
-    let mut numbers = 0..;
+    let mut numbers = load.first_request..;
     // Connections need the runtime while it waits.
     while let Some(line) = spawn_blocking(|| io::stdin().lines().next()).await.phase(PHASE)? {
         for _ in 0..line.phase(PHASE)?.parse::<u32>().phase(PHASE)? {
