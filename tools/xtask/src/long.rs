@@ -122,6 +122,8 @@ enum Part {
     Arm,
     /// The machine code of `cargo run` and of `cargo install`, against their limits
     Size,
+    /// The instructions per item of the release build, against the accepted counts; needs valgrind
+    Instructions,
     /// Every lock file against RustSec's security advisories; needs cargo-deny and the network
     Advisories,
 }
@@ -266,16 +268,22 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             [vec![seeds], on_program(Call::new("bash tests/cluster/regions/run.sh"))].concat()
         }
         Part::Size => vec![Call::new("cargo xtask size")],
+        Part::Instructions => {
+            let run = format!("{binary}-counts.json");
+            let count = Call::new("bench cost --instructions --json").arguments(&[&run]).under(&[binary]);
+            [on_program(count), vec![Call::new("cargo xtask counts check").arguments(&[run])]].concat()
+        }
         Part::Advisories => vec![Call::new("bash tools/xtask/advisories.sh")],
         Part::Powercut => on_program(Call::new("bash tests/cluster/powercut/run.sh")),
     }
 }
 
 impl Part {
-    /// The profile of the tested binary. Only a part that publishes timings waits for LTO.
+    /// The profile of the tested binary. Only a part that publishes timings or counts waits for LTO.
     fn profile(self) -> &'static str {
         match self {
             Part::Archive | Part::Migrate | Part::Overload | Part::Predictable | Part::Vectors => "dist",
+            Part::Instructions => "release",
             _ => "quick",
         }
     }
@@ -427,7 +435,8 @@ mod tests {
                 "console",
                 "archive",
                 "prometheus",
-                "arm"
+                "arm",
+                "instructions"
             ]
         );
     }

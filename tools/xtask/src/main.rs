@@ -6,6 +6,7 @@ mod bench;
 mod build_checks;
 mod ci;
 mod compile_times;
+mod counts;
 mod deny;
 mod failure;
 mod figures;
@@ -48,6 +49,9 @@ enum Command {
     Layers,
     /// Build the program as `cargo run` and `cargo install` do, and limit its machine code
     Size,
+    /// Compare instruction counts with the accepted ones, or accept new ones
+    #[command(subcommand)]
+    Counts(counts::Command),
     /// Check licences, banned crates, sources and reasons against deny.toml
     Deny,
     /// Check module docs, lengths, leftovers
@@ -87,6 +91,7 @@ fn run(line: CommandLine) -> Result<(), Failure> {
         Command::Ci(arguments) => ci::run(&workspace, arguments),
         Command::Layers => layers::run(&workspace),
         Command::Size => machine_code::check_user_builds(&workspace),
+        Command::Counts(command) => counts::run(&workspace, command),
         Command::Deny => deny::run(&workspace),
         Command::Tidy => tidy::run(&workspace),
         Command::Scripts => scripts::run(&workspace),
