@@ -291,11 +291,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         log.end_frame();
         let keeps_oldest = partition.tail.oldest_segment() == log.ring.oldest();
         // The archiver may read the partition's entries only after the drop, and needs its table then.
-        let meta = if log.version() >= crate::wal::frame::DESCRIBED_DROPS_FROM {
-            partition.status.meta()
-        } else {
-            &[]
-        };
+        let meta = partition.status.meta();
         if keeps_oldest
             && matches!(log.admit(Class::Control, record_bytes(meta.len())), Err(Refused::LogFull { .. }))
         {

@@ -56,5 +56,5 @@ pub use history::LogEnd;
 pub use partition::Missing;
 pub use purpose::Purpose;
 pub use tree::{Limits, RunLimits, TreeError, item_hash};
-pub use wal::frame::{BLIND_RUNS_FROM, FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN};
+pub use wal::frame::{FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN};
 pub use wal::{Durable, Gap, WalConfig, WriteLatency, reject_newer, split::read_split};

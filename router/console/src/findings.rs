@@ -24,8 +24,6 @@ pub const ACCEPT_SINGLE_REPLICA: &str = "evenkeel node replication --single-repl
 /// What to do about quarantined replicas.
 pub const RELEASE: &str =
     "quarantined replicas wait for a fix and `evenkeel partition release`; see docs/health.md#quarantine";
-/// The WAL version from which that consent is required. Scripts wait for `status --check` during an upgrade.
-const CONSENT_FROM: u16 = 10;
 const NODES_NAMED_MAX: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -195,11 +193,7 @@ fn missing_replicas(facts: &Facts) -> Vec<Finding> {
     if none > 0 || one + two > 0 && !is_unreplicated(state) {
         findings.push(finding(&replica_counts(state)).critical_if(none > 0));
     }
-    // A node that joins during an upgrade may have the new format early.
-    let mut versions = facts.survey.versions.iter().flat_map(|node| &node.versions);
-    if versions.all(|versions| versions.log >= CONSENT_FROM) {
-        findings.extend(single_replica_risk(facts));
-    }
+    findings.extend(single_replica_risk(facts));
     if state.stand_ins > 0 {
         findings
             .push(finding(&format!("log replicas replace full replicas of {}", partitions(state.stand_ins))));

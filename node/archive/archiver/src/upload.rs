@@ -16,7 +16,6 @@ use crate::waiters::Waiters;
 use bytes::Bytes;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
-use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::cold::SortedSet;
 use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::Job;
@@ -35,8 +34,6 @@ const LATE_PART: u64 = 8;
 const LATE_FOLLOWER_PART: u64 = 5;
 /// Store failures that last for this many milliseconds count as an outage.
 const OUTAGE_MS_MIN: u64 = 2000;
-/// The first WAL version whose control plane searches for the entries that the archive lacks.
-const HOLE_SEARCH_FROM: u16 = 10;
 
 /// Reads the WAL and uploads logs.
 pub(crate) struct Uploader<D: Disk, R: Runtime> {
@@ -354,8 +351,9 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         if let Some(partition) = self.context.led_here(id, generation) {
             if is_late || hole.is_unheld {
                 self.snapshots.start_local(id, generation, LostInterval::Missing(slot));
-            } else if is_unarchived && !self.may_continue_parent(partition.row()) {
-                // Every archive starts this way, and no time before it was restorable.
+            } else if is_unarchived && partition.row().parent.is_none() {
+                // Every archive starts this way, and no time before it was restorable. A child of a split may continue
+                // its parent's instead: only the replicas that took part record that, and all may have been replaced.
                 self.snapshots.start_local(id, generation, LostInterval::All);
             }
         } else if is_late || hole.is_unheld && log_run.is_over {
@@ -364,12 +362,6 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             return self.context.log.borrow_mut().pass(log_run);
         }
         self.reschedule(log_run, every_ns);
-    }
-
-    /// Whether a partition without any object may be the child of an archived one. Only the replicas that took part in
-    /// the split record that, and they may all have been replaced since.
-    fn may_continue_parent(&self, row: &PartitionRow) -> bool {
-        row.parent.is_some() && self.context.engine.log_version() >= HOLE_SEARCH_FROM
     }
 
     async fn settle_one(&self, log_run: &mut LogRun) -> Result<UploadDecision, RebuildError> {

@@ -31,7 +31,7 @@ use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::MemberId;
 use evenkeel_storage::space::{self, PageKind, PageReference};
 use evenkeel_storage::tree::compare::{KeyRange, PageSource, Side, differences};
-use evenkeel_storage::{BLIND_RUNS_FROM, ConsistencyPoint, ConsistencyTree, TreeError};
+use evenkeel_storage::{ConsistencyPoint, ConsistencyTree, TreeError};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::{Rc, Weak};
@@ -184,13 +184,6 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         members
     }
 
-    /// Whether a member is known to have a WAL version without blind runs. It may run a release that cannot compare them.
-    pub(crate) fn has_old_member(self) -> bool {
-        let outbox = &self.hub().config.outbox;
-        let is_old = |&address| outbox.wal_version(address).is_some_and(|version| version < BLIND_RUNS_FROM);
-        self.partition.redirect().members.addresses.iter().any(is_old)
-    }
-
     fn report(self, difference: Difference) {
         let mut reported = self.hub().scrub.differences.borrow_mut();
         if reported.len() < DIFFERENCES_MAX {
@@ -232,9 +225,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
             self.unpin_trees();
         }
         let digest = self.last_digest();
-        if digest.point.content_hash.is_some() || !self.has_old_member() {
-            self.partition.replication().send_body(&self.partition.group.borrow(), to, Body::Digest(digest));
-        }
+        self.partition.replication().send_body(&self.partition.group.borrow(), to, Body::Digest(digest));
     }
 
     pub(crate) fn handle_digest(self, from: MemberId, digest: ConsistencyDigest) {

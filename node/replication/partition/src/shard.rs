@@ -394,10 +394,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Whether a partition can do without exact sums. The limit of an item collection cannot.
     fn allows_blind_runs(&self, id: PartitionId) -> bool {
-        let allows = |partition: &Rc<Partition<D, R>>| {
-            !partition.changelog().has_local_indexes() && !partition.scrub().has_old_member()
-        };
-        self.partitions.borrow().get(&id).is_some_and(allows)
+        self.partitions.borrow().get(&id).is_some_and(|partition| !partition.changelog().has_local_indexes())
     }
 
     /// A copy of the partition list, safe to iterate while it changes.

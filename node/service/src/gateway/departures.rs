@@ -17,8 +17,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The WAL version from which the catalogue's leader lets a gateway store departures.
-const DEPARTURES_FROM: u16 = 10;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// A region may have finished its upgrade since, or have been paired again.
@@ -74,7 +72,7 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
             .ok_or_else(|| RegionError::Denied("a region may only report its departures".to_owned()))?;
         let rows = self.context.security_rows().unwrap_or_default();
         let mut known = Departures::of_peer(&rows, sender);
-        if known.merge(reported) && self.context.shard.log_version() >= DEPARTURES_FROM {
+        if known.merge(reported) {
             let expected_revision = Some(rows.get(&name).map_or(0, |row| row.revision));
             let change = ChangeSecurity { name, value: Some(known.encode()), expected_revision };
             let response = self.context.call_leader(&mut None, &change, Kind::SecurityChanged).await;

@@ -34,7 +34,6 @@ use crate::{
     partition::Partition,
     space::{Batch, FinishedBatch, ManifestRow, Pin, RootReference},
     tree::{self},
-    wal::frame::BLIND_RUNS_FROM,
 };
 use commit::Committer;
 use error::CheckpointError;
@@ -157,7 +156,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
                 frozen,
                 tree: partition.content.tree(),
                 purged: partition.content.memtable().skips().in_runs.take().map(|range| *range),
-                may_be_blind: partition.status.allows_blind_runs && log.version() >= BLIND_RUNS_FROM,
+                may_be_blind: partition.status.allows_blind_runs,
                 replaced: partition.content.checkpoint().cloned(),
                 pin: self.state.pages.pin_partition(id),
             })

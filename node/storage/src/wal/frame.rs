@@ -50,10 +50,6 @@ pub const FRAME_VERSION: u16 = 11;
 pub const FRAME_VERSION_MIN: u16 = 10;
 /// The version of the first release. Every version since is read.
 pub const FRAME_VERSION_FIRST: u16 = 2;
-/// The first version in which the record of a dropped partition has its description.
-pub(crate) const DESCRIBED_DROPS_FROM: u16 = 10;
-/// The first version whose trees may have blind runs.
-pub const BLIND_RUNS_FROM: u16 = 10;
 /// Flag of the first frame of a session.
 pub const FLAG_SESSION_START: u16 = 1;
 /// Flag of the first frame of a session that resumes the segment of the session before.

@@ -11,9 +11,6 @@ use evenkeel_model::catalogue::is_hidden;
 use evenkeel_model::catalogue::quotas::QUOTA_PREFIX;
 use serde_json::json;
 
-/// The WAL version of the first release that enforces quotas.
-const ENFORCED_FROM: u16 = 10;
-
 #[derive(Args, Clone, Debug)]
 pub struct QuotaArguments {
     /// Table name; omit it to show all quotas.
@@ -49,12 +46,6 @@ async fn set(client: &Client, table: &str, bytes: u64) -> Result<(), CommandErro
     if is_hidden(&row.name) {
         return Err(failure!(
             "{table} is an index or an internal table; a table's quota includes its indexes"
-        ));
-    }
-    let nodes = client.admin().node_versions().await?;
-    if nodes.iter().flat_map(|node| &node.versions).any(|versions| versions.log < ENFORCED_FROM) {
-        return Err(failure!(
-            "nodes of release 0.4.0 would ignore the quota; run `evenkeel rollout --finish` first"
         ));
     }
     client.change_security(&setting(&row.name), Some(bytes.to_string().into_bytes()), None).await?;

@@ -9,7 +9,7 @@ use crate::table_spec::index_capacity::IndexCapacity;
 use crate::table_spec::validation::features::check_features;
 use crate::tables::{TableController, TableSecurity};
 use evenkeel_host::Runtime;
-use evenkeel_model::catalogue::{TableFeatures, TableRow};
+use evenkeel_model::catalogue::{ImportStage, TableFeatures, TableRow};
 use evenkeel_model::encode_item;
 use evenkeel_policy::{Holder, StoredPolicy};
 use evenkeel_wire::message::{ArchivedCreateTable, ArchivedUpdateFullTable, ArchivedUpdateTable};
@@ -48,7 +48,7 @@ impl TableController<'_> {
             check_features(&table)?;
         }
         if command.is_import() {
-            self.begin_import(&mut table)?;
+            table.settings.import = Some(ImportStage::Pending);
         }
         let capacity = IndexCapacity::of(command);
         capacity.check(&table)?;

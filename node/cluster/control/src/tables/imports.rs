@@ -9,25 +9,10 @@ use crate::table_spec::validation::table_name;
 use crate::tables::TableController;
 use evenkeel_model::catalogue::{ImportStage, TableRow, TableStatus};
 use evenkeel_model::encode_item;
-use evenkeel_wire::phrase::DURING_UPGRADE;
 use evenkeel_wire::table_command::TableCommand;
 use evenkeel_wire::tagged::Tag;
 
-/// The WAL version from which no catalogue leader activates a table in the middle of its import.
-const IMPORTS_FROM: u16 = 10;
-
 impl TableController<'_> {
-    /// Marks the row of a new table as that of an import.
-    pub(super) fn begin_import(self, table: &mut TableRow) -> Result<(), ControlError> {
-        if self.control.shard.log_version() < IMPORTS_FROM {
-            return Err(ControlError::UpgradeUnfinished(format!(
-                "ImportTable: {DURING_UPGRADE}; upgrade all nodes, then run `evenkeel rollout --finish`"
-            )));
-        }
-        table.settings.import = Some(ImportStage::Pending);
-        Ok(())
-    }
-
     /// Opens an imported table to clients, and returns its row. Idempotent.
     pub(super) async fn complete_import(
         self,

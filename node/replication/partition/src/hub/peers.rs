@@ -13,7 +13,7 @@ use crate::hub::confirmations::{Confirmations, retry_ns};
 use crate::hub::failure_detector::FailureDetector;
 use crate::hub::full_disks::FullDisks;
 use crate::hub::registry::GroupRegistry;
-use crate::hub::slow_drives::{self, SlowDrives};
+use crate::hub::slow_drives::SlowDrives;
 use crate::hub::witness::{WalReport, Witness};
 use crate::message::{CoreMessage, GroupMessage, Outbox};
 use crate::mutants;
@@ -531,9 +531,7 @@ impl<R: Runtime> Peers<R> {
 
     fn report_slow_drive(&self, to: ShardAddr) {
         let latency_ns = self.slow_drives.borrow().own_ns();
-        let is_old =
-            || self.config.outbox.wal_version(to).is_some_and(|version| version < slow_drives::REPORTS_FROM);
-        if latency_ns > 0 && !is_old() {
+        if latency_ns > 0 {
             self.config.outbox.send(to, CoreMessage::SlowDrive { latency_ns });
         }
     }

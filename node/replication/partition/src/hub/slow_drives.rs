@@ -7,8 +7,6 @@
 use evenkeel_model::cold::{IndirectSort, SortedMap};
 use evenkeel_paxos::Time;
 
-/// The first WAL version whose links carry the reports.
-pub(crate) const REPORTS_FROM: u16 = 10;
 /// A lower latency is not reported. Peers must know of it before they have waited for half a lease themselves.
 const REPORTED_NS_MIN: u64 = 200_000_000;
 /// A report holds for this long, which is several heartbeats.

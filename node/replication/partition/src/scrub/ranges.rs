@@ -264,11 +264,6 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     ) -> Result<(Slot, Vec<(MemberId, Rc<[u128]>)>), ScrubError> {
         for _ in 0..POINTS_MAX {
             let this = self.leader()?;
-            if this.scrub().has_old_member() {
-                return Err(
-                    "a replica has not adopted the formats; run `evenkeel rollout --finish`".to_owned()
-                );
-            }
             this.scrub().pin_trees();
             let point = this.scrub().propose_point();
             drop(this);
