@@ -96,6 +96,9 @@ fn writers_that_outrun_the_flushes_are_paced_and_move_no_leader() {
 
 /// Isolates each region in turn. After the first three seconds of an outage, no request may take a second. Returns the
 /// slowest one then, apart from seconds in which balancing moves a leader, which costs a round trip or two.
+///
+/// The moment of such a move decides the slowest request, with or without `PATH_IGNORED`. So these latencies cannot
+/// show that mutant, and the test below counts the messages that it resends.
 fn lose_each_region(round_trips_ms: [u64; 3], seed: u64) -> Duration {
     let mut scene = Scene::stretched(round_trips_ms, seed, &[]);
     let mut slowest = None;
