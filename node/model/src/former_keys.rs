@@ -9,7 +9,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error};
 
 /// Each former key with its current name, which is in the same section; `None` if it has been dropped.
-const FORMER_KEYS: [(&str, Option<&str>); 11] = [
+const FORMER_KEYS: [(&str, Option<&str>); 14] = [
     ("admin.legacy_metrics", None),
     ("alarms.manual", Some("alarms.docs_url")),
     ("alarms.pass_file", Some("alarms.password_file")),
@@ -17,6 +17,9 @@ const FORMER_KEYS: [(&str, Option<&str>); 11] = [
     ("archive.reference_bytes_per_second", Some("archive.verify_bytes_per_second")),
     ("canary.authorities", Some("canary.ca")),
     ("canary.untold", Some("canary.spool_file")),
+    ("commands.environment", None),
+    ("commands.node_config", None),
+    ("commands.service_config", None),
     ("http.answer_bytes_max", Some("http.response_bytes_max")),
     ("storage.index_fill_bytes_per_second", Some("storage.index_backfill_bytes_per_second")),
     ("storage.table_bytes_max", Some("storage.memtable_bytes_max")),
@@ -67,7 +70,10 @@ mod tests {
     #[test]
     fn each_former_key_is_renamed_or_dropped() {
         for (former, current) in FORMER_KEYS {
-            let expected = current.map_or("[admin]".to_owned(), |current| format!("{current} = 1"));
+            let expected = match current {
+                Some(current) => format!("{current} = 1"),
+                None => format!("[{}]", former.split_once('.').unwrap().0),
+            };
             assert_eq!(from_toml::<Table>(&format!("{former} = 1")), expected.parse());
             assert_eq!(current_path(former), current);
         }

@@ -37,10 +37,7 @@ pub async fn waits(client: &Client) -> Result<Vec<(Option<WaitCause>, String)>, 
 
 /// Each table's newest restorable time. With `is_thorough`, the times are current to the moment and come with the gaps.
 pub async fn restorable(client: &Client, is_thorough: bool) -> Result<Restorable, Error> {
-    match client.inner().call(&Control(&DescribeRestorable { is_thorough }), client.deadline()).await {
-        Err(error) if error.is_node_too_old() => Ok(Restorable::default()),
-        result => result,
-    }
+    client.inner().call(&Control(&DescribeRestorable { is_thorough }), client.deadline()).await
 }
 
 /// A table's storage quota, and how much of it is used.
@@ -48,7 +45,7 @@ pub async fn restorable(client: &Client, is_thorough: bool) -> Result<Restorable
 pub struct QuotaUsage {
     pub table: String,
     pub bytes_max: u64,
-    /// `None` if the table does not exist, or the catalogue's leader is too old to tell.
+    /// `None` if the table does not exist.
     pub bytes: Option<u64>,
 }
 
@@ -61,10 +58,7 @@ pub async fn quota_usage(client: &Client, rows: &SecurityRows) -> Result<Vec<Quo
         return Ok(usage);
     }
     let request = MeasureTables { names: usage.iter().map(|quota| quota.table.clone()).collect() };
-    let sizes = match client.inner().call(&Control(&request), client.deadline()).await {
-        Err(error) if error.is_node_too_old() => Vec::new(),
-        result => result?.sizes,
-    };
+    let sizes = client.inner().call(&Control(&request), client.deadline()).await?.sizes;
     usage.iter_mut().zip(sizes).for_each(|(quota, size)| quota.bytes = size.map(|size| size.bytes));
     Ok(usage)
 }

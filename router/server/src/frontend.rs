@@ -266,7 +266,7 @@ impl Frontend {
             let (known, signed) = (self.scope.get(&self.client), claimed_region(head));
             let region = known.addressed(signed.as_deref(), &self.region);
             let client = audited.begin(&caller, body, client.as_ref().unwrap_or(&self.client)).or(client);
-            scope::check_signature(&known, operation, region, &caller)?;
+            scope::check_signature(&known, operation, region)?;
             let call = Call {
                 operation,
                 began: request.began,

@@ -3,7 +3,6 @@
 //! A signature is checked before its operation is dispatched, and ARNs when the request is authorized.
 
 use crate::operations::Call;
-use crate::permissions::Caller;
 use crate::response::api_error;
 use evenkeel_client_core::Client;
 use evenkeel_client_core::scope::Scope;
@@ -29,15 +28,8 @@ impl KnownScope {
 }
 
 /// Rejects an operation that is signed for a paired region, unless it is of a kind that can be forwarded.
-pub fn check_signature(
-    scope: &Scope,
-    operation: Operation,
-    region: &str,
-    caller: &Caller<'_>,
-) -> Result<(), ApiError> {
-    // Canaries of 0.4.0 sign for us-east-1 everywhere, and would report an outage during the upgrade.
-    let is_canary = || caller.signer.as_ref().is_some_and(|signer| &*signer.user == "canary");
-    if scope.is_peer(region) && operation.region() == Region::Own && !is_canary() {
+pub fn check_signature(scope: &Scope, operation: Operation, region: &str) -> Result<(), ApiError> {
+    if scope.is_peer(region) && operation.region() == Region::Own {
         return Err(misdirected(scope, region, ""));
     }
     Ok(())

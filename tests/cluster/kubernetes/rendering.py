@@ -75,7 +75,6 @@ def an_old_cluster_stops_both_jobs_before_they_change_anything() -> None:
     evenkeel() {
         case $* in
             --version) ;;
-            "rollout --help") echo --check-versions ;;
             "rollout --check-versions") echo "too old" >&2; return 1 ;;
             *) echo "ran $*" >&2 ;;
         esac

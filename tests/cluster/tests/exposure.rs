@@ -129,23 +129,6 @@ fn plain_http_beyond_loopback_needs_a_choice() {
         }
     }
     assert_refused(&exited(&mut dev.command(&["console", "--listen", "0.0.0.0:0"])), "--tls-certificate");
-
-    let (machines, file) = (router.with_file_name("machines.toml"), router.display());
-    let list = format!(
-        "reach = ['sh', '-c']\n\
-         machines = [{{ host = 'db1', zone = 'a', units = ['evenkeel-router'] }}, \
-                     {{ host = 'db2', zone = 'b', units = ['evenkeel-router'] }}]\n\
-         [commands]\n\
-         service_config = 'EVENKEEL__HTTP__LISTEN=0.0.0.0:8000 {} config show {file} --output json'\n\
-         environment = 'test {{host}} = db2 || echo {VARIABLE}=true'\n",
-        binary::evenkeel().display()
-    );
-    // The other commands must not reach this machine's own packages and services.
-    let stubs = ["bring", "install", "restart", "ready", "status"].map(|name| format!("{name} = 'false'\n"));
-    fs::write(&machines, list + &stubs.concat()).unwrap();
-    let (package, machines) = (&file.to_string(), machines.to_str().unwrap());
-    let rollout = dev.run(&["rollout", package, "--rollback-to", package, "--machines", machines]);
-    assert_refused(&rollout, "choice:\ndb2: evenkeel-router: http.listen is 0.0.0.0:8000");
 }
 
 /// A command under the most permissive umask.

@@ -9,7 +9,6 @@ mod finish;
 mod health_check;
 mod kubernetes;
 mod notices;
-pub mod plain_http;
 mod shell;
 mod steps;
 
@@ -141,7 +140,6 @@ async fn upgrade(arguments: &RolloutArguments, packages: Packages) -> Result<(),
     }
     let endpoints = arguments.machines.endpoints(&fleet);
     let shell = Shell { fleet, packages };
-    shell.check_plain_http().await.map_err(refused)?;
     execute(arguments, shell, steps, client, endpoints).await
 }
 

@@ -20,12 +20,6 @@ pub enum Action {
     Status,
     /// Prints the metrics of the machine's router.
     RouterMetrics,
-    /// Prints the configuration with which the machine's node would restart.
-    NodeConfig,
-    /// Prints the same for another service.
-    ServiceConfig,
-    /// Prints the `EVENKEEL_` variables with which a service would restart, as `NAME=VALUE` lines.
-    Environment,
     /// Kills all services.
     Kill,
     /// Stops them gracefully.
@@ -76,9 +70,6 @@ impl Action {
         Action::Ready,
         Action::Status,
         Action::RouterMetrics,
-        Action::NodeConfig,
-        Action::ServiceConfig,
-        Action::Environment,
         Action::Kill,
         Action::Stop,
         Action::Start,
@@ -123,21 +114,6 @@ impl Action {
                      || curl --silent --show-error --fail http://127.0.0.1:9102/metrics",
                 )
             }
-            Action::NodeConfig => {
-                ("node_config", "evenkeel config show /etc/evenkeel/node.toml --output json")
-            }
-            // A webhook's whole URL counts as a secret.
-            Action::ServiceConfig => (
-                "service_config",
-                "evenkeel config show /etc/evenkeel/$(echo {unit} | cut -d - -f 2-).toml --output json --show-secrets",
-            ),
-            // The units of 0.4.0 do not name the last file yet.
-            Action::Environment => (
-                "environment",
-                "{ systemctl show --value --property=Environment {unit} | xargs -n 1; \
-                 systemctl show --value --property=EnvironmentFiles {unit} | cut -d ' ' -f 1 | xargs -r awk 1; \
-                 cat /etc/evenkeel/environment; } 2>/dev/null | grep '^ *EVENKEEL_' || true",
-            ),
             Action::Kill => ("kill", "systemctl kill --signal=KILL {units}"),
             Action::Stop => ("stop", "systemctl stop {units}"),
             Action::Start => ("start", "systemctl start {units}"),

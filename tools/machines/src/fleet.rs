@@ -3,7 +3,7 @@
 use crate::action::Action;
 use crate::run::{self, quoted};
 use evenkeel_model::cold::IndirectSort;
-use evenkeel_model::toml_file;
+use evenkeel_model::former_keys;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{HashMap, HashSet};
@@ -148,7 +148,7 @@ impl Fleet {
 
     pub(crate) fn parse(text: &str) -> Result<Fleet, String> {
         let fleet: Fleet =
-            toml_file::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
+            former_keys::from_toml(text).map_err(|error| error.to_string().trim_end().to_owned())?;
         match fleet.fault() {
             Some(reason) => Err(reason),
             None => Ok(fleet),

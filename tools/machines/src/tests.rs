@@ -55,6 +55,12 @@ fn configured_commands_override_defaults() {
 }
 
 #[test]
+fn commands_that_only_earlier_releases_run_are_ignored() {
+    let machines = "machines = [{ host = 'db1', zone = 'a', units = ['evenkeel-node'] }]";
+    assert!(Fleet::parse(&format!("{machines}\n[commands]\nnode_config = 'a'\nenvironment = 'b'")).is_ok());
+}
+
+#[test]
 fn shell_metacharacters_are_rejected() {
     let good = written("/data", &[machine("db1", "a", &["evenkeel-node"])], None).unwrap();
     assert!(Fleet::parse(&good).is_ok());

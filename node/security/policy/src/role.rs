@@ -3,14 +3,13 @@
 //! The security row `role/NAME` holds a whole [`Role`] in JSON, so its trust and its policies change atomically.
 
 use crate::condition::{Condition, Context, Key};
-use crate::date::with_portable_dates;
 use crate::home::{ArnFilter, Home};
 use crate::json::{Object, texts};
 use crate::pattern::Pattern;
 use crate::policy::{DOCUMENT_BYTES_MAX, PolicyError, statements};
 use crate::premises::{Premises, Routers};
 use crate::principal::{Principal, Variable};
-use crate::row::{self, Documents};
+use crate::row;
 use evenkeel_model::catalogue::{Permissions, SecurityRow};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -69,16 +68,6 @@ pub struct WebIdentity {
 /// An issuer as policies name it: its URL without the scheme.
 pub fn provider(issuer: &str) -> &str {
     issuer.split_once("://").map_or(issuer, |(_, rest)| rest).trim_end_matches('/')
-}
-
-impl Documents for Role {
-    fn portable(&self) -> Role {
-        Role {
-            trust_policy: with_portable_dates(&self.trust_policy),
-            policies: self.policies.iter().map(|document| with_portable_dates(document)).collect(),
-            ..self.clone()
-        }
-    }
 }
 
 impl Role {

@@ -10,12 +10,11 @@
 //!
 //! The value is a [`StoredPolicy`] in JSON.
 
-use crate::date::with_portable_dates;
 use crate::home::Home;
 use crate::policy::{Policy, PolicyError, require_premises};
 use crate::premises::Routers;
 use crate::resource::Resource;
-use crate::row::{self, Documents};
+use crate::row;
 use crate::statement::Scope;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::streams::split_stream_security_name;
@@ -85,12 +84,6 @@ impl fmt::Display for Holder {
             Holder::Table(table) => write!(f, "the policy of table {table}"),
             Holder::Stream(table, _) => write!(f, "the stream policy of table {table}"),
         }
-    }
-}
-
-impl Documents for StoredPolicy {
-    fn portable(&self) -> StoredPolicy {
-        StoredPolicy { document: with_portable_dates(&self.document), ..self.clone() }
     }
 }
 

@@ -235,18 +235,21 @@ fn dated(first: &str, second: &str) -> String {
     format!("\u{FEFF}{{\"Statement\": [{statement}, {statement}]}}")
 }
 
-/// Release 0.3.0 decodes a row with the type's own `Deserialize`.
 #[test]
-fn rows_hold_dates_that_earlier_releases_read_and_return_the_given_text() {
+fn rows_return_the_given_text_also_if_0_5_0_has_rewritten_its_dates() {
     let given = dated(r"2026-08-01T14:00:00\u002b02:00", "2026-08-01t06:29:00-05:30");
     let portable = dated("1785585600", "1785585540");
     let holder = Holder::User("ann".into(), "main".into());
     let stored =
         |text: &str| StoredPolicy { holder: holder.clone(), is_enforced: true, document: text.into() };
-    let value = stored(&given).encode();
-    assert_eq!(serde_json::from_slice::<StoredPolicy>(&value).unwrap(), stored(&portable));
+    assert_eq!(StoredPolicy::decode(&stored(&given).encode()), Some(stored(&given)));
+    let with_original = |rewritten: Vec<u8>, original: Vec<u8>| {
+        let mut row: Value = serde_json::from_slice(&rewritten).unwrap();
+        row["original"] = serde_json::from_slice(&original).unwrap();
+        row.to_string().into_bytes()
+    };
+    let value = with_original(stored(&portable).encode(), stored(&given).encode());
     assert_eq!(StoredPolicy::decode(&value), Some(stored(&given)));
-    assert_eq!(stored(&portable).encode(), serde_json::to_vec(&stored(&portable)).unwrap());
     for text in [&given, &portable] {
         let policy = Policy::parse(text, Scope::User).unwrap();
         let decisions = [1_785_585_540, 1_785_585_541, 1_785_585_600].map(|now_s| {
@@ -255,14 +258,10 @@ fn rows_hold_dates_that_earlier_releases_read_and_return_the_given_text() {
         assert_eq!(decisions, [Unspecified, Allow, Unspecified]);
     }
 
-    let mut edited: Value = serde_json::from_slice(&value).unwrap();
-    edited["document"] = "{}".into();
-    assert_eq!(StoredPolicy::decode(edited.to_string().as_bytes()), Some(stored("{}")));
-
     let role =
         |text: &str| Role { trust_policy: text.into(), policies: vec![text.into()], ..Role::default() };
-    let row = SecurityRow { name: "role/shop".into(), revision: 1, value: role(&given).encode() };
-    assert_eq!(serde_json::from_slice::<Role>(&row.value).unwrap(), role(&portable));
+    let value = with_original(role(&portable).encode(), role(&given).encode());
+    let row = SecurityRow { name: "role/shop".into(), revision: 1, value };
     assert_eq!(Role::from_row(&row), Some(role(&given)));
 }
 

@@ -5,8 +5,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-/// Makes the choice for a whole process. Release 0.4.0 rejects unknown keys and `EVENKEEL__` variables, but ignores this
-/// one, so it still starts after a rollback.
+/// Makes the choice for a whole process.
 pub const VARIABLE: &str = "EVENKEEL_ALLOW_PLAIN_HTTP";
 
 /// A use of plain HTTP, in the words of its error.
@@ -41,8 +40,15 @@ impl PlainUse {
 }
 
 /// Whether this value of [`VARIABLE`] allows plain HTTP.
-pub fn allows(value: &str) -> bool {
+fn allows(value: &str) -> bool {
     value == "1" || value.eq_ignore_ascii_case("true")
+}
+
+/// Whether these `NAME=VALUE` lines allow plain HTTP. The last one for [`VARIABLE`] counts.
+pub fn is_allowed_by(environment: &str) -> bool {
+    let mut lines = environment.lines().rev();
+    let value = lines.find_map(|line| line.trim().strip_prefix(VARIABLE)?.strip_prefix('='));
+    value.is_some_and(|value| allows(value.trim_matches(['"', '\''])))
 }
 
 /// Whether a host, without a port, is `localhost` or a loopback address. Names are not resolved: DNS may change.
@@ -79,5 +85,12 @@ mod tests {
             assert_eq!(usage.check(host, true), Ok(()));
         }
         assert_eq!(["true", "1", "false", "0", ""].map(allows), [true, true, false, false, false]);
+    }
+
+    #[test]
+    fn the_last_line_of_an_environment_file_counts() {
+        assert!(is_allowed_by(&format!("A=b\n{VARIABLE}=\"true\"\n")));
+        assert!(!is_allowed_by(&format!("{VARIABLE}=true\n{VARIABLE}=false")));
+        assert!(!is_allowed_by(&format!("# {VARIABLE}=true")));
     }
 }

@@ -27,12 +27,7 @@ impl Client {
         let table = CreateFullTable { table, settings: settings.into(), features: &encoded, billings };
         let request = TableRequest::Create(CreateTableWithPolicy { table, policy, sse_key });
         let request = WithIndexSettings { request, settings: index_settings(capacity.settings) };
-        match self.submit(&Tagged::new(request, [(Tag::Import, Vec::new())])).await {
-            Err(error) if error.is_node_too_old() => Err(Error::invalid(
-                "ImportTable requires all nodes to be on this version; upgrade them, then run `evenkeel rollout --finish`",
-            )),
-            row => table_row(&row?),
-        }
+        table_row(&self.submit(&Tagged::new(request, [(Tag::Import, Vec::new())])).await?)
     }
 
     /// Opens a table whose import has written all items. Idempotent.

@@ -112,25 +112,20 @@ fn replicas_are_compared_with_what_the_zones_allow() {
 }
 
 #[test]
-fn several_nodes_in_too_few_zones_need_consent_once_the_upgrade_is_finished() {
-    use evenkeel_client_core::{NodeVersions, VersionSupport, Versions};
-    let with = |zones: &[&str], accepts_single_replica, wal_versions: [u16; 2]| {
+fn several_nodes_in_too_few_zones_need_consent() {
+    let with = |zones: &[&str], accepts_single_replica| {
         kinds(|facts| {
             let others = (2..).zip(zones).map(|(id, zone)| node(id, zone, NodeStatus::Up, 7));
             facts.state.nodes.extend(others);
             facts.state.nodes.push(node(9, "z", NodeStatus::Gone, 0));
             facts.accepts_single_replica = accepts_single_replica;
-            let any = VersionSupport { lowest: 1, highest: 10, written: 10 };
-            let versions = |log| Ok(Versions { program: String::new(), requests: any, links: any, log });
-            survey(facts).versions =
-                wal_versions.map(|log| NodeVersions { node: NodeId(1), versions: versions(log) }).into();
         })
     };
     for zones in [&["a"][..], &["b"], &["a", "b"]] {
-        assert_eq!(with(zones, false, [10, 10]), "replication");
-        assert_eq!([with(zones, true, [10, 10]), with(zones, false, [9, 10])], [""; 2]);
+        assert_eq!(with(zones, false), "replication");
+        assert_eq!(with(zones, true), "");
     }
-    assert_eq!([with(&[], false, [10, 10]), with(&["b", "c"], false, [10, 10])], [""; 2]);
+    assert_eq!([with(&[], false), with(&["b", "c"], false)], [""; 2]);
     let grown = |facts: &mut Facts| (facts.state.copies_wanted, facts.state.partitions) = (3, [0, 1, 0, 6]);
     assert_eq!(kinds(grown), "replication", "the consent does not cover a cluster with three zones");
 }

@@ -3,7 +3,6 @@
 use super::cluster::{Cluster, SERVICES};
 use super::{OPERATOR, encryption, file_error, malformed, prometheus, write};
 use crate::error::CommandError;
-use crate::rollout::plain_http::is_allowed_by;
 use clap::Args;
 use evenkeel_keys::EncryptionSection;
 use evenkeel_model::cold::SortedMap;
@@ -12,7 +11,7 @@ use evenkeel_model::redact::toml_error;
 use evenkeel_objects::{Store, StoreError, StoreSection};
 use evenkeel_process::config::AUTO;
 use evenkeel_process::keys::Section;
-use evenkeel_trust::plain_http::is_loopback;
+use evenkeel_trust::plain_http::{is_allowed_by, is_loopback};
 use serde_json::{Map, Value, json};
 use std::fs;
 use std::net::SocketAddr;

@@ -2,9 +2,8 @@
 
 use super::driver::{Driver, until};
 use super::steps::Package;
-use super::{Packages, commands, plain_http};
+use super::{Packages, commands};
 use crate::error::CommandError;
-use crate::output::announce;
 use evenkeel_machines::{Action, Fleet, FleetError, Machine};
 use evenkeel_tasks::TaskSet;
 use std::net::IpAddr;
@@ -80,37 +79,6 @@ impl Driver for Shell {
 }
 
 impl Shell {
-    /// Checks that no service would refuse to start for lack of TLS. Reports all such services at once.
-    pub async fn check_plain_http(&self) -> Result<(), String> {
-        let mut faults = Vec::new();
-        for machine in self.machines() {
-            for unit in &machine.units {
-                let (host, service) =
-                    (&machine.host, [Machine { units: vec![unit.clone()], ..machine.clone() }]);
-                let output = async |action| {
-                    let shown = self.on_all(&service, action, None, QUERY_TIMEOUT).await?;
-                    Ok::<String, String>(shown.into_iter().map(|(_, text)| text).collect())
-                };
-                let (action, command) = match unit.as_str() {
-                    "evenkeel-node" => (Action::NodeConfig, "node_config"),
-                    _ => (Action::ServiceConfig, "service_config"),
-                };
-                let (config, environment) = tokio::join!(output(action), output(Action::Environment));
-                match plain_http::faults(config, &environment.unwrap_or_default()) {
-                    Some(found) => {
-                        faults.extend(found.iter().map(|fault| format!("{host}: {unit}: {fault}")))
-                    }
-                    // A site with its own commands must still be able to upgrade. A refusal would be rolled back.
-                    None => announce(format_args!(
-                        "{host}: {unit} is not checked for plain HTTP, because the command `{command}` failed; \
-                         set it under [commands] in the machine list to print that service's configuration as JSON"
-                    )),
-                }
-            }
-        }
-        if faults.is_empty() { Ok(()) } else { Err(plain_http::rejection(&faults)) }
-    }
-
     /// Runs a command on all machines concurrently and returns their output.
     async fn on_all(
         &self,

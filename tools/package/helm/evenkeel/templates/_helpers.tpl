@@ -238,7 +238,6 @@ spec:
         {{- else if .zone }}
         - {name: EVENKEEL__CLUSTER__ZONE, value: {{ quote .zone }}}
         {{- end }}
-        {{- /* Not the key allow_plain_http, which an image of 0.4.0 rejects. */}}
         {{- if and .zone (or (not $hasAdminTls) (and $isRouter (not $values.api.tls))) }}
         - {name: EVENKEEL_ALLOW_PLAIN_HTTP, value: "true"}
         {{- end }}

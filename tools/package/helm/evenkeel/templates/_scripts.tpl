@@ -41,11 +41,6 @@ evenkeel recover --config /etc/evenkeel/archive.toml
     {{- range .Values.recover.args }} {{ include "evenkeel.shellQuote" . }}{{ end }}
 {{- end }}
 
-{{/* An image of 0.4.0 lacks the check, and needs none. */}}
-{{- define "evenkeel.checkVersions.sh" -}}
-case $(evenkeel rollout --help) in *--check-versions*) evenkeel rollout --check-versions ;; esac
-{{- end }}
-
 {{/* Does the check of evenkeel.keepArchive where the rendering cannot see the release, as in Argo CD. */}}
 {{- define "evenkeel.checkArchive.sh" -}}
 {{- if not (or (include "evenkeel.hasArchive" .) .Values.archive.disabled (include "evenkeel.canLookUp" .)) }}
@@ -91,7 +86,7 @@ has_no_cluster() {
 }
 evenkeel --version
 # First, because nodes that are too old to respond would pass for no cluster.
-{{ include "evenkeel.checkVersions.sh" . }}
+evenkeel rollout --check-versions
 if ! evenkeel node list --output json >nodes.json; then
     if has_no_cluster; then
         echo "no cluster is running, so there is nothing to drain"
@@ -122,7 +117,7 @@ done
 {{- define "evenkeel.rollout.sh" -}}
 {{ include "evenkeel.clientFile.sh" . }} >client.toml
 # The checks run again, because `kubectl apply` does not wait for the drain Job.
-{{ include "evenkeel.checkVersions.sh" . }}
+evenkeel rollout --check-versions
 {{ include "evenkeel.bootstrapCommand" . }} --cluster client.toml --no-form --wait {{ ternary "30m" .Values.rollout.timeout .Release.IsInstall }}
 {{- include "evenkeel.checkArchive.sh" . }}
 {{- include "evenkeel.checkUsers.sh" . }}
