@@ -64,7 +64,9 @@ fn the_batches_of_all_feeds_of_a_core_take_one_entry() {
     let turn = |span, value| Vec::from_iter((0..48).map(|feed| (feed, span, value)));
     assert_eq!(take_together(&world, &turn((0, 5), 1)), (vec![5; 48], 1));
     world.restart(INDEXES);
-    assert_eq!(take_together(&world, &turn((0, 3), 2)).0, vec![5; 48], "the entry has every cursor");
+    // This waits for the new leader's first entry, which would otherwise be counted below.
+    take_together(&world, &[(100, (0, 1), 0)]);
+    assert_eq!(take_together(&world, &turn((0, 3), 2)), (vec![5; 48], 0), "the entry has every cursor");
     let has_first_value = |item: &&evenkeel_model::Attributes| item.get("value") == Some(&number(1));
     assert_eq!(world.content(INDEXES).values().filter(has_first_value).count(), 48);
 }
