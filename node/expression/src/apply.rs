@@ -68,7 +68,8 @@ impl UpdateView<'_> {
     pub fn updated(&self, item: Option<&Item<'_>>, key: &Item<'_>) -> Result<Option<Vec<u8>>, UpdateError> {
         let before = item.unwrap_or(key).root();
         let mut operands = self.operands(before)?;
-        let (mut writes, mut removed) = (Vec::with_capacity(self.update.actions.len()), Vec::new());
+        let mut writes = Vec::with_capacity(self.update.actions.len());
+        let mut removed = Vec::new();
         for action in self.update.actions.iter() {
             match action {
                 ArchivedAction::Set(_, operand) => {
@@ -88,7 +89,8 @@ impl UpdateView<'_> {
             return Ok(None);
         }
         writes.sort_by_key(|(action, _)| action.path().steps());
-        let (mut draft, mut merged_bytes) = (Draft::Borrowed(before), 0);
+        let mut draft = Draft::Borrowed(before);
+        let mut merged_bytes = 0;
         for (action, operand) in &writes {
             let path = action.path().steps();
             // A native client's program may name one large set any number of times.
@@ -139,7 +141,8 @@ impl UpdateView<'_> {
     fn operands<'a>(&self, before: Value<'a>) -> Result<Vec<Option<Operand<'a>>>, UpdateError> {
         let mut values = Vec::with_capacity(self.update.operands.len());
         // Measuring visits every element. A few operands cannot multiply the item enough to be worth that.
-        let (is_measured, mut bytes) = (self.update.operands.len() > UNMEASURED_OPERANDS_MAX, 0);
+        let is_measured = self.update.operands.len() > UNMEASURED_OPERANDS_MAX;
+        let mut bytes = 0;
         for operand in self.update.operands.iter() {
             let found = |path: &ArchivedPath| path.find(before).map(|value| Cow::Borrowed(value.encoded()));
             let mut take = |number: &rkyv::Archived<u16>| take(&mut values, (*number).into());
@@ -249,7 +252,9 @@ fn write<'a>(
 
 /// The union or the difference of two sets, in one pass over both; `None` if it is empty.
 fn merge(kind: Kind, set: List<'_>, others: List<'_>, deletes: bool) -> Option<Vec<u8>> {
-    let (mut writer, mut rest, mut is_empty) = (Writer::default(), set.iter(), true);
+    let mut writer = Writer::default();
+    let mut rest = set.iter();
+    let mut is_empty = true;
     let open = writer.open_for(set.encoded().len());
     let mut keep = |members: &[u8]| {
         is_empty &= members.is_empty();

@@ -87,7 +87,8 @@ pub struct Condition {
 impl Condition {
     /// Requires an attribute to have this value.
     pub fn equals(attribute: &str, value: AttributeValue) -> Condition {
-        let (path, value) = (Operand::Path(Path::attribute(attribute)), Operand::Value(value));
+        let path = Operand::Path(Path::attribute(attribute));
+        let value = Operand::Value(value);
         Condition::of(Test::Compare(Comparator::Equal, path, value))
     }
 
@@ -226,7 +227,8 @@ mod tests {
         let text = |text: &str| AttributeValue::S(text.to_owned());
         let item = |state: &str| encode_item(&Attributes::from_iter([("state", text(state))]));
         let holds = |condition: Condition, item: &[u8]| {
-            let (program, item) = (condition.encode(), ItemView::check(item).unwrap());
+            let program = condition.encode();
+            let item = ItemView::check(item).unwrap();
             ConditionView::check(&program).unwrap().holds(Some(&item))
         };
         let pending = || Condition::equals("state", text("pending"));

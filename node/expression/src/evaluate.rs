@@ -45,7 +45,8 @@ impl<'a> Evaluator<'a> {
                 writer.archived(value);
             }
         }
-        let (constants, results) = (writer.into_values(), SmallVec::new());
+        let constants = writer.into_values();
+        let results = SmallVec::new();
         Evaluator { condition, constants, results, constants_offset: 0, search: Search::default() }
     }
 

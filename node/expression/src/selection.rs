@@ -121,7 +121,8 @@ fn reduce(writer: &mut Writer, value: Value<'_>, paths: &[ArchivedPath], depth: 
             writer.close(map, Kind::Map);
         }
         Decoded::L(elements) => {
-            let (list, mut written) = (writer.open(), 0);
+            let list = writer.open();
+            let mut written = 0;
             for (step, paths) in branches(paths, depth) {
                 let ArchivedStep::Index(index) = step else { continue };
                 let index = u32::from(*index) as usize;

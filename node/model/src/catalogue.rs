@@ -164,7 +164,8 @@ impl PartitionRow {
     /// Whether a split at this key leaves both children key space for system rows, and the existing ones in the left
     /// child.
     pub fn may_part_at(&self, key: &[u8]) -> bool {
-        let (own, right) = (SystemRange::of(&self.lower), SystemRange::of(key));
+        let own = SystemRange::of(&self.lower);
+        let right = SystemRange::of(key);
         let has_room = self.upper.as_deref().is_none_or(|upper| right.end() <= upper);
         own.end() <= key && self.owns(key) && has_room
     }
@@ -349,7 +350,8 @@ mod tests {
     #[test]
     fn a_split_key_leaves_both_children_space_for_system_rows() {
         let bound = |hash: u64, rest: &[u8]| [&hash.to_be_bytes()[..], rest].concat();
-        let (lower, upper) = (bound(7, b""), Some(bound(9, b"S")));
+        let lower = bound(7, b"");
+        let upper = Some(bound(9, b"S"));
         let row = PartitionRow { lower, upper, ..PartitionRow::catalogue(Vec::new()) };
         for (key, may) in [
             (bound(7, b""), false),

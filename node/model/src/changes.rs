@@ -65,7 +65,8 @@ pub struct Change<'a> {
 impl<'a> Change<'a> {
     /// The image of its row, to be stamped like an item.
     pub fn encode(&self) -> Vec<u8> {
-        let (old, new) = (self.old.unwrap_or_default(), self.new.unwrap_or_default());
+        let old = self.old.unwrap_or_default();
+        let new = self.new.unwrap_or_default();
         let flags = [
             (OLD, self.old.is_some()),
             (NEW, self.new.is_some()),

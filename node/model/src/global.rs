@@ -187,8 +187,8 @@ mod tests {
 
     #[test]
     fn versions_are_frozen_and_stamping_clears_the_replica() {
-        let (mut image, version) =
-            (system_row_image(&[]), Version { time: Timestamp(5), replica: ReplicaId(3) });
+        let mut image = system_row_image(&[]);
+        let version = Version { time: Timestamp(5), replica: ReplicaId(3) };
         version.stamp(&mut image);
         assert_eq!((image[8], image[24], Version::of(&image)), (5, 3, Ok(version)));
         let header = StoredHeader::read(&image).unwrap();
@@ -200,7 +200,8 @@ mod tests {
     fn tombstones_are_not_items_and_stay_with_their_keys() {
         let text = KeyValue::S("a".to_owned());
         for key in [encode_key(&text, None), encode_key(&text, Some(&text))] {
-            let (tombstone, margin) = (tombstone_key(&key), SystemRange::of(&key));
+            let tombstone = tombstone_key(&key);
+            let margin = SystemRange::of(&key);
             let schedule = schedule_key(&margin, Timestamp(9), &key);
             assert!([&tombstone, &schedule].iter().all(|row| !is_item(row) && local_index_of(row).is_none()));
             assert_eq!(parse_schedule_key(&margin, &schedule), Some((Timestamp(9), &key[..])));

@@ -140,13 +140,15 @@ impl KeyAttribute {
             (Decoded::B(bytes), KeyType::B) => KeyValue::B(bytes.to_vec()),
             (Decoded::N(number), KeyType::N) => KeyValue::N(number),
             (_, expected) => {
-                let (index, attribute) = (index.to_owned(), self.name.clone());
+                let index = index.to_owned();
+                let attribute = self.name.clone();
                 let actual = found.kind().name();
                 return Err(IndexFault::Type { index, attribute, expected, actual });
             }
         };
         if value.size_bytes() == 0 {
-            let (index, attribute) = (index.to_owned(), self.name.clone());
+            let index = index.to_owned();
+            let attribute = self.name.clone();
             return Err(IndexFault::Empty { index, attribute, is_binary: self.key_type == KeyType::B });
         }
         Ok(Some(value))
@@ -259,7 +261,8 @@ pub fn in_local_index(id: u8, mut key: Vec<u8>) -> Vec<u8> {
 /// The values in an index row's key, in order. Local: partition key, index sort key, table sort key. Global: the index
 /// key, then the table key. `None` if malformed.
 pub fn row_values(key: &[u8]) -> Option<Vec<KeyValue>> {
-    let (mut rest, mut values) = (key.get(8..)?, Vec::new());
+    let mut rest = key.get(8..)?;
+    let mut values = Vec::new();
     while let Some((&first, behind)) = rest.split_first() {
         // The id of an index is less than the tags with which values begin.
         if usize::from(first) <= LOCAL_INDEXES_MAX {
@@ -355,7 +358,8 @@ mod tests {
 
     #[test]
     fn index_keys_start_with_their_value_prefixes() {
-        let (key, item) = (key(), encode_key(&text("p"), None));
+        let key = key();
+        let item = encode_key(&text("p"), None);
         let values = [text("x"), number(7), text("yz")];
         let row = key.global(&values, &item);
         for prefix in [key.prefix(&values[..2]), key.prefix(&values)] {
@@ -376,7 +380,9 @@ mod tests {
 
     #[test]
     fn an_item_without_a_key_attribute_is_not_in_the_index_and_a_wrong_one_is_named() {
-        let (a, b, c) = (AttributeValue::S("x".into()), AttributeValue::N(7.into()), AttributeValue::Null);
+        let a = AttributeValue::S("x".into());
+        let b = AttributeValue::N(7.into());
+        let c = AttributeValue::Null;
         let values = |pairs: &[(&str, AttributeValue)]| {
             let bytes = item(pairs);
             let item = ItemView::check(&bytes).unwrap();

@@ -32,7 +32,8 @@ pub const EXPONENT_MAX: i32 = 125;
 const SIZE_BYTES_MAX: usize = 21;
 
 static POWERS_OF_TEN: [u128; DIGITS_MAX + 1] = {
-    let (mut powers, mut exponent) = ([1; DIGITS_MAX + 1], 1);
+    let mut powers = [1; DIGITS_MAX + 1];
+    let mut exponent = 1;
     while exponent <= DIGITS_MAX {
         powers[exponent] = 10 * powers[exponent - 1];
         exponent += 1;
@@ -285,7 +286,8 @@ impl fmt::Display for Number {
         if self.negative {
             f.write_str("-")?;
         }
-        let (coefficient, places) = (self.coefficient, usize::from(self.exponent.unsigned_abs()));
+        let coefficient = self.coefficient;
+        let places = usize::from(self.exponent.unsigned_abs());
         if self.exponent >= 0 {
             return write!(f, "{coefficient}{:0<places$}", "");
         }
@@ -500,7 +502,8 @@ mod tests {
 
         #[test]
         fn bytes_compare_as_numbers(a in any_number(), b in any_number()) {
-            let (mut x, mut y) = (Vec::new(), Vec::new());
+            let mut x = Vec::new();
+            let mut y = Vec::new();
             a.encode_key(&mut x);
             b.encode_key(&mut y);
             prop_assert_eq!(x.cmp(&y), a.cmp(&b));

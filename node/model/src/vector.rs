@@ -103,7 +103,9 @@ impl VectorIndex {
         dimensions: usize,
         distance: Distance,
     ) -> VectorIndex {
-        let (name, attribute, projection) = (name.into(), attribute.into(), Projection::All);
+        let name = name.into();
+        let attribute = attribute.into();
+        let projection = Projection::All;
         VectorIndex { name, attribute, dimensions, distance, hash: None, filters: Vec::new(), projection }
     }
 
@@ -239,7 +241,9 @@ impl VectorIndex {
 
     fn check_scalar(&self, key: &KeyAttribute, item: &Item<'_>) -> Result<(), WriteFault> {
         let Some(value) = item.get(&key.name) else { return Ok(()) };
-        let (name, expected, actual) = (&key.name, key.key_type.name(), value.kind().name());
+        let name = &key.name;
+        let expected = key.key_type.name();
+        let actual = value.kind().name();
         if actual != expected {
             return self.reject(format!(
                 "Attribute '{name}' type mismatch. Expected: {expected}, Actual: {actual}."
@@ -298,7 +302,8 @@ impl VectorIndex {
     }
 
     fn replace_vector(&self, item: &Item<'_>, write_entry: impl FnOnce(&mut Writer)) -> Vec<u8> {
-        let (entries, (vector, _)) = (item.attributes().encoded(), item.attributes().locate(&self.attribute));
+        let entries = item.attributes().encoded();
+        let (vector, _) = item.attributes().locate(&self.attribute);
         let mut writer = Writer::item(entries.len());
         writer.copy(&entries[..vector.start]);
         write_entry(&mut writer);
@@ -332,7 +337,8 @@ pub fn scope_prefix(hash: &KeyValue) -> Vec<u8> {
 pub fn to_f32(number: &Number) -> Option<f32> {
     // The result of `powi` depends on the platform, but every leader must derive the same row.
     static POWERS_OF_TEN: [f64; 256] = {
-        let (mut powers, mut exponent) = ([1.0; 256], 1);
+        let mut powers = [1.0; 256];
+        let mut exponent = 1;
         while exponent < powers.len() {
             powers[exponent] = 10.0 * powers[exponent - 1];
             exponent += 1;
@@ -340,7 +346,8 @@ pub fn to_f32(number: &Number) -> Option<f32> {
         powers
     };
     let (is_negative, coefficient, exponent) = number.parts();
-    let (coefficient, scale) = (coefficient as f64, POWERS_OF_TEN.get(usize::from(exponent.unsigned_abs()))?);
+    let coefficient = coefficient as f64;
+    let scale = POWERS_OF_TEN.get(usize::from(exponent.unsigned_abs()))?;
     let magnitude = (if exponent < 0 { coefficient / scale } else { coefficient * scale }) as f32;
     magnitude.is_finite().then_some(if is_negative { -magnitude } else { magnitude })
 }

@@ -93,7 +93,8 @@ impl ArchiveThread {
                 runtime.spawn(watch_keyring(unguarded.clone(), store_proxy));
             }
             // While archiving is off there is no marker, but a router may have created the keyring.
-            let (state, marked) = (attachment.clone(), guarded.clone());
+            let state = attachment.clone();
+            let marked = guarded.clone();
             runtime.spawn(
                 key_worker.run(move || if state.is_on() { marked.clone() } else { unguarded.clone() }),
             );
@@ -172,7 +173,8 @@ async fn watch_keyring(store: EncryptedStore<PacedStore<DriveQueues>>, store_pro
 
 /// Reads from the data directory whether the node is attached to the configured store.
 fn load_attachment(data: &Path, cluster: ClusterId, section: &ArchiveSection) -> Attachment {
-    let (file, url) = (data.join(MARKER_FILE), section.url.trim_end_matches('/'));
+    let file = data.join(MARKER_FILE);
+    let url = section.url.trim_end_matches('/');
     let location = format!("{url}/{}\n", names::marker(cluster));
     let is_attached = std::fs::read_to_string(&file).is_ok_and(|text| text == location);
     let persist = move || {
@@ -214,7 +216,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_marker_is_created_only_in_an_existing_archive_or_by_the_leader() {
-        let (switch, log) = (names::switch(CLUSTER), format!("{}log", names::tables(CLUSTER)));
+        let switch = names::switch(CLUSTER);
+        let log = format!("{}log", names::tables(CLUSTER));
         for (when, object, may_create, attaches) in [
             (ArchiveMode::Always, "other", false, false),
             (ArchiveMode::Always, &switch, false, false),

@@ -68,7 +68,8 @@ impl Channels {
 
     /// A lane's channel, unless its connection has ended.
     pub fn of(&self, lane: &Lane) -> Option<Rc<dyn Channel>> {
-        let (mut connections, id) = (self.connections.borrow_mut(), lane.id());
+        let mut connections = self.connections.borrow_mut();
+        let id = lane.id();
         let ConnectionChannels { session, lanes } = connections.get_mut(&id.connection)?;
         if let Some(channel) = lanes.iter().find(|channel| channel.lane.id() == id) {
             return Some(channel.clone());

@@ -35,7 +35,8 @@ pub async fn find_all(
 /// Picks an address that the socket can send to, in its address family. Prefers IPv4: a node on the IPv6 wildcard
 /// accepts both.
 pub fn reachable(addresses: &[IpAddr], local: IpAddr) -> Option<IpAddr> {
-    let (four, six) = (addresses.iter().find(|a| a.is_ipv4()), addresses.iter().find(|a| a.is_ipv6()));
+    let four = addresses.iter().find(|a| a.is_ipv4());
+    let six = addresses.iter().find(|a| a.is_ipv6());
     match (local, four) {
         (IpAddr::V4(_), four) => four.copied(),
         (IpAddr::V6(local), Some(IpAddr::V4(four))) if local.is_unspecified() => {

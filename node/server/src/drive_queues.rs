@@ -9,7 +9,8 @@ use std::sync::Arc;
 /// The queue of each shard's drive, by shard number. File systems on the same device share one. A `configured_depth` of 0
 /// means that of the device.
 pub fn drive_queues(store: &Store, configured_depth: u32) -> Vec<Arc<DriveQueue>> {
-    let (mut drives, mut queues) = (SortedMap::new(), Vec::new());
+    let mut drives = SortedMap::new();
+    let mut queues = Vec::new();
     for shard in &store.shards {
         let device = DeviceQueue::or_default(shard.device);
         let depth = if configured_depth == 0 { device.depth } else { configured_depth };

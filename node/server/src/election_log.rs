@@ -40,8 +40,10 @@ impl ElectionLog {
     /// Writes the lines that are due. Call this regularly: it also writes those that the limit has delayed.
     pub fn write(&mut self, node: NodeId, now: Instant) {
         for (cause, ElectionTally { count, partition, former }) in self.take_due(now) {
-            let (node, former_leader_node) = (node.0, former.map(|former| former.0));
-            let (is_failure, cause) = (cause == ElectionCause::Failure, cause.name());
+            let node = node.0;
+            let former_leader_node = former.map(|former| former.0);
+            let is_failure = cause == ElectionCause::Failure;
+            let cause = cause.name();
             if is_failure {
                 tracing::warn!(node, cause, count, %partition, former_leader_node, "elections won");
             } else {
@@ -67,7 +69,8 @@ mod tests {
 
     #[test]
     fn a_mass_failover_takes_one_line_per_interval_and_every_election_is_counted() {
-        let (mut log, start) = (ElectionLog::default(), Instant::now());
+        let mut log = ElectionLog::default();
+        let start = Instant::now();
         let mut shards = [LeaderChanges::default(); 64];
         let mut lines = Vec::new();
         for second in (0..60).step_by(2) {

@@ -178,7 +178,8 @@ pub(crate) struct Port {
 
 impl Port {
     pub(crate) fn of(config: &NodeConfig, port: u16, seeds: Vec<String>) -> Result<Port, NodeError> {
-        let (owner, listen) = (Owner::Node(NodeId(config.node.id)), SocketAddr::new(config.listen(), port));
+        let owner = Owner::Node(NodeId(config.node.id));
+        let listen = SocketAddr::new(config.listen(), port);
         Ok(Port { cluster: config.cluster_id()?, owner, tls: config.tls.clone(), listen, seeds })
     }
 
@@ -191,7 +192,8 @@ impl Port {
     ) -> Result<T, NodeError> {
         let trust = Trust::new(None);
         let (identity, _renewal) = Identity::follow(self.owner, &self.tls, &trust)?;
-        let ((stop, stopped), (running, ended)) = (oneshot::channel::<()>(), mpsc::channel());
+        let (stop, stopped) = oneshot::channel::<()>();
+        let (running, ended) = mpsc::channel();
         let config = CoreConfig {
             name: "enrollment".to_owned(),
             placement: Placement::Unbound,

@@ -43,8 +43,8 @@ impl<'a> GatewayPort<'a> {
 
     /// Applies each change of the pairings, their departures, the node's certificate or its revocation list. Never returns.
     pub async fn follow(&self) {
-        let (mut snapshots, mut trust) =
-            (self.plan.node.directory.subscribe(), self.plan.node.trust.changes());
+        let mut snapshots = self.plan.node.directory.subscribe();
+        let mut trust = self.plan.node.trust.changes();
         let mut logged = None;
         loop {
             let pairings = self.service.context.pairings().unwrap_or_default();
@@ -119,7 +119,8 @@ impl<'a> GatewayPort<'a> {
         let connections = Connections::new(self.core.clone(), endpoint.clone(), self.plan.names.clone());
         let handler =
             GatewayHandler { connections: connections.clone(), service: Rc::downgrade(self.service) };
-        let (serving, runtime) = (endpoint.run(handler), self.core.runtime());
+        let serving = endpoint.run(handler);
+        let runtime = self.core.runtime();
         self.core.spawn(async move {
             runtime.set_task_name("gateway");
             serving.await;
@@ -138,7 +139,8 @@ fn departures(rows: &SecurityRows) -> SortedMap<String, Departures> {
 
 /// A verifier per paired region and one for all removed ones, and all their CAs as PEM. An unusable CA affects only its own region.
 fn trust_roots(pairings: &Pairings) -> (SortedMap<String, NodeVerifier>, String) {
-    let (mut verifiers, mut roots) = (SortedMap::new(), String::new());
+    let mut verifiers = SortedMap::new();
+    let mut roots = String::new();
     for peer in pairings.peers.values() {
         match NodeVerifier::new(peer.ca.as_bytes()) {
             Ok(verifier) => {

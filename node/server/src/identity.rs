@@ -96,7 +96,8 @@ impl Identity {
             trust.describe(|credentials| credentials.node = Some(node.0));
         }
         trust.loaded(&pem.ca, &pem.certificate);
-        let (files, notified) = (section.clone(), Arc::clone(trust));
+        let files = section.clone();
+        let notified = Arc::clone(trust);
         let take = move |pem: &Pem| {
             let renewed = Identity::renewed(owner, &files, pem).map_err(|error| error.to_string())?;
             newest.send_replace(renewed);
@@ -161,7 +162,8 @@ mod tests {
     fn a_renewed_identity_is_loaded_only_if_peers_would_accept_it() {
         let of = |name: &str| PathBuf::from(name);
         let section = TlsSection { ca: of("ca.pem"), certificate: of("node.pem"), key: of("node.key") };
-        let ((issuer, good), (other_authority, _)) = (setup(), setup());
+        let (issuer, good) = setup();
+        let (other_authority, _) = setup();
         let as_that_of = |owner: Owner, (certificate, key): (Vec<u8>, Vec<u8>)| {
             let pem = Pem { ca: good.ca.clone(), certificate, key };
             Identity::renewed(owner, &section, &pem).err().map(|error| error.to_string())

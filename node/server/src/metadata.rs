@@ -62,7 +62,8 @@ pub fn start(config: MetadataConfig, cancel: &AtomicBool) -> Result<MetadataHand
     let (stop, stopped) = watch::channel(false);
     let (end, ended) = tokio::sync::mpsc::channel(1);
     let (ready, is_ready) = mpsc::channel();
-    let (map, pulse) = (Arc::<MapHealth>::default(), Arc::new(Liveness::new("thread", 1, Instant::now())));
+    let map = Arc::<MapHealth>::default();
+    let pulse = Arc::new(Liveness::new("thread", 1, Instant::now()));
     let plan = Plan {
         config: config.clone(),
         identity,

@@ -60,7 +60,8 @@ enum Peer {
 /// [`NodeError::Migration`]. Setting `cancel` cancels with [`NodeError::Stopped`].
 pub fn check_migration(config: &NodeConfig, cancel: &AtomicBool) -> Result<(), NodeError> {
     let Some(version) = outdated_wal_version(&config.node.data) else { return Ok(()) };
-    let (node, local) = (config.node.id, config.listen());
+    let node = config.node.id;
+    let local = config.listen();
     let initial_members = Record::read(&config.node.data)?.initial_members();
     let listed = config.cluster.nodes.iter().filter(|other| other.id != node).map(NodeAddress::from);
     let listed = listed.chain(initial_members.into_iter().map(|member| member.address));
@@ -93,7 +94,8 @@ async fn find_obstacles(core: &Core, local: IpAddr, mut seeds: QuicSeeds) -> Vec
     let mut addresses = SortedSet::new();
     let mut obstacles = Vec::new();
     while !seeds.seeds.is_empty() {
-        let (mut new, mut next) = (Vec::new(), Vec::new());
+        let mut new = Vec::new();
+        let mut next = Vec::new();
         for resolved in seeds.resolve().await {
             match resolved {
                 Ok(address) => new.extend(addresses.insert(address).then_some(address)),

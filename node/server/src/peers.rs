@@ -105,7 +105,8 @@ impl Peers {
 
     /// Closes the connections that were unused since the last time, except to shards with the number `kept`.
     pub fn close_idle(&self, kept: ShardId) {
-        let (used, waiting) = (self.used.take(), self.waiting.borrow());
+        let used = self.used.take();
+        let waiting = self.waiting.borrow();
         self.links.borrow_mut().retain(|place, lane| {
             let is_needed = place.shard == kept
                 || used.contains(place)
@@ -146,7 +147,8 @@ impl Peers {
             return Ok(lane.clone());
         }
         // The attempt outlives a caller that times out. Otherwise a slow peer would spend its time on abandoned handshakes.
-        let (peers, (sender, receiver)) = (Rc::clone(self), oneshot::channel());
+        let peers = Rc::clone(self);
+        let (sender, receiver) = oneshot::channel();
         self.core.runtime().spawn(async move { drop(sender.send(peers.open_shared(place).await)) });
         let stopped = |_| CallError::Unreachable { place, reason: "this shard is shutting down".to_owned() };
         receiver.await.map_err(stopped)?

@@ -153,8 +153,8 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     let drives = store.shards.iter().map(|shard| shard.device).zip(budgets.iter().cloned()).collect();
     let archive =
         config.archive.as_ref().map(|section| ArchiveThread::start(&config, section, drives)).transpose()?;
-    let (mut node, names) =
-        (NodeState::new(random(), config.own().shards, &settings(&config)), Arc::<DnsCache>::default());
+    let mut node = NodeState::new(random(), config.own().shards, &settings(&config));
+    let names = Arc::<DnsCache>::default();
     node.settings.size_region_buffers(config.buffers().regions);
     node.request_memory = config.buffers().requests;
     node.trust = trust;
@@ -187,7 +187,8 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
         cores: Vec::new(),
     };
     let topology = config.node.pin.then(|| config.topology());
-    let (mut listening, measurements) = (Vec::new(), Measurements::default());
+    let mut listening = Vec::new();
+    let measurements = Measurements::default();
     let hazards = crate::hazards::of(&config);
     let queues = drive_queues(&store, config.storage.drive_queue_depth.unwrap_or(0));
     for shard in (0..config.own().shards).map(ShardId) {
@@ -355,7 +356,8 @@ mod tests {
 
     #[test]
     fn a_metadata_server_avoids_a_nodes_cpus_if_possible() {
-        let (topology, placed) = (Topology::read(), last_cpu());
+        let topology = Topology::read();
+        let placed = last_cpu();
         let is_free = (0..topology.cpu_count() - 1).all(|shard| topology.placement(shard) != placed);
         assert!(is_free || placed == Placement::Unbound, "{placed:?}");
     }

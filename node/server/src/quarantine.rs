@@ -121,7 +121,8 @@ impl Quarantine {
 
     /// Reports the quarantined replicas now. The future withdraws each report when its replica is gone, and never resolves.
     pub fn watch(mut self, service: &CoreService) -> impl Future<Output = ()> {
-        let (shard, node) = (&service.context.shard, service.context.identity.place.node.0);
+        let shard = &service.context.shard;
+        let node = service.context.identity.place.node.0;
         let mut watched = shard.quarantined();
         for &id in &watched {
             let released = || {

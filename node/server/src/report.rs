@@ -90,7 +90,8 @@ struct ClusterGauges {
 }
 
 fn with(own: &[Label], name: &'static str, value: impl Into<String>) -> Vec<Label> {
-    let (mut labels, value): (_, String) = (own.to_vec(), value.into());
+    let mut labels = own.to_vec();
+    let value: String = value.into();
     labels.push(Label::new(name, value));
     labels
 }
@@ -138,8 +139,10 @@ impl Reporter {
         endpoint: EndpointStatistics,
         room_bytes: u64,
     ) {
-        let (shard, archive) = (&*service.context.shard, &service.context.archive);
-        let (archiver, archived) = (archive.archiver().ok(), archive.state());
+        let shard = &*service.context.shard;
+        let archive = &service.context.archive;
+        let archiver = archive.archiver().ok();
+        let archived = archive.state();
         // Unknown before the archiver's first poll.
         let sent_ms = Some(archived.sent_ms).filter(|sent_ms| *sent_ms > 0);
         let unsent_ms = |sent_ms| (service.context.runtime.wall_ns() / 1_000_000).saturating_sub(sent_ms);

@@ -10,7 +10,8 @@ impl NodeConfig {
     /// # Panics
     /// If [`NodeConfig::check`] was not passed.
     pub fn needs(&self) -> Requirements {
-        let (storage, shards) = (&self.storage, self.own().shards);
+        let storage = &self.storage;
+        let shards = self.own().shards;
         let each = storage.memtable_bytes_max.saturating_add(storage.page_cache_bytes);
         Requirements {
             backend: self.node.io_backend,

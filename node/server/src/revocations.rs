@@ -32,7 +32,8 @@ pub async fn guard(
     identity: &watch::Receiver<Identity>,
     trust: &Arc<Trust>,
 ) {
-    let (mut changes, mut applied) = (trust.changes(), None);
+    let mut changes = trust.changes();
+    let mut applied = None;
     loop {
         // The identity is at least as new as the epoch that is read before it.
         let epoch = *changes.borrow_and_update();

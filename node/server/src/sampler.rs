@@ -61,7 +61,8 @@ impl Sampler {
 
     /// Takes a sample if one is due. Call this once per second.
     pub fn tick(&mut self, service: &CoreService, free_bytes: impl FnOnce() -> u64) {
-        let (span, place) = (self.sampled_at.elapsed(), service.context.identity.place);
+        let span = self.sampled_at.elapsed();
+        let place = service.context.identity.place;
         if span + ROUND_JITTER < INTERVAL {
             return;
         }
@@ -91,8 +92,8 @@ impl Sampler {
     fn measure(&mut self, service: &CoreService, span: Duration, free_bytes: u64) -> Measurement {
         let cpu_time = thread_cpu_time().unwrap_or(self.cpu_time);
         let busy = cpu_time.saturating_sub(std::mem::replace(&mut self.cpu_time, cpu_time));
-        let (now_ms, archived_ms) =
-            (service.context.runtime.wall_ns() / 1_000_000, service.context.archive.state().sent_ms);
+        let now_ms = service.context.runtime.wall_ns() / 1_000_000;
+        let archived_ms = service.context.archive.state().sent_ms;
         let usage = NodeUsage {
             cpu: busy.div_duration_f32(span).min(1.0),
             used_bytes: service.context.shard.disk_use().used_bytes,
@@ -117,8 +118,8 @@ impl Sampler {
         let counts = &service.context.counts;
         let [reads, writes] =
             counts.native_failures.each_ref().map(|count| count.take() as f32 / span.as_secs_f32());
-        let (mut native, mut tables) =
-            (Rates { reads, writes, failed: reads + writes, throttled: 0.0 }, Vec::new());
+        let mut native = Rates { reads, writes, failed: reads + writes, throttled: 0.0 };
+        let mut tables = Vec::new();
         let denied = counts.denied.get() - std::mem::replace(&mut self.denied_count, counts.denied.get());
         for (table, [routed, direct]) in service.admission.meters.take_requests() {
             native.add(rates(direct), 1.0);
@@ -138,7 +139,8 @@ impl Sampler {
     }
 
     fn sum(&self, shards: &[Arc<Measurement>]) -> (Summary, Detail) {
-        let (mut requests, mut tables) = (Rates::default(), SortedMap::<u64, Rates>::new());
+        let mut requests = Rates::default();
+        let mut tables = SortedMap::<u64, Rates>::new();
         let mut denied = 0.0;
         let mut node = NodeUsage {
             memory_bytes: ProcessUsage::read().map_or(0, |usage| usage.resident_bytes),

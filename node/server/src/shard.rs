@@ -134,7 +134,8 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     initial.for_each(|member| nodes.add_hint(member.clone()));
     let cluster = plan.config.cluster_id().expect("checked when the configuration was read");
     let names = plan.names.clone();
-    let (own, incarnation) = (place.node, plan.node.incarnation);
+    let own = place.node;
+    let incarnation = plan.node.incarnation;
     let peers = Peers::new(core.clone(), endpoint.clone(), cluster, own, incarnation, nodes.clone(), names);
     let peers = Rc::new(peers);
     let links = Links::new(core.clone(), place, peers.clone(), nodes.clone());
@@ -157,7 +158,8 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     let running = Rc::downgrade(&shard);
     panics::look_up_tables(move |id| running.upgrade()?.try_table_of(id));
     log_broken(&plan, &shard);
-    let (store, replaces) = (plan.store.id, plan.config.node.replaces.map(NodeId));
+    let store = plan.store.id;
+    let replaces = plan.config.node.replaces.map(NodeId);
     let identity =
         evenkeel_node_service::Identity { cluster, place, store, replaces, nodes, initial_members };
     let is_enrolling = plan.record.id.is_some() && plan.shard == ShardId(0);
@@ -224,10 +226,12 @@ async fn work(
     (quarantine, drive): (Quarantine, DriveWatch),
     ready: impl FnOnce(),
 ) -> Result<(), ShardError> {
-    let (mut ready, mut was_full) = (Some(ready), false);
+    let mut ready = Some(ready);
+    let mut was_full = false;
     let mut reporter = Reporter::new(core, plan.config.node.id, plan.shard, plan.config.stall_threshold());
     let mut sampler = Sampler::new(plan.measurements.clone(), plan.hazards);
-    let (mut stop, mut phase) = (plan.stop.clone(), PhaseTracker::default());
+    let mut stop = plan.stop.clone();
+    let mut phase = PhaseTracker::default();
     // Usable space in the page file, plus the shard's share of the space that the file can grow into.
     let room_bytes =
         || service.context.shard.available_bytes(drive.free_bytes() / plan.storage().sharing_count);
@@ -294,7 +298,8 @@ async fn work(
 }
 
 fn log_disk(plan: &ShardPlan, is_full: bool) {
-    let (node, data) = (plan.config.node.id, plan.storage().directory.display());
+    let node = plan.config.node.id;
+    let data = plan.storage().directory.display();
     if is_full {
         tracing::error!(node, %data, "the disk is full: this shard serves only reads and deletes until space is freed");
     } else {
@@ -398,7 +403,8 @@ fn warn_of_slow_wake_ups(node: u32, disk: &CoreDisk) {
 
 /// Logs this shard's broken replicas and how each is handled.
 fn log_broken(plan: &ShardPlan, shard: &CoreShard) {
-    let (node, own) = (plan.config.node.id, plan.shard.0);
+    let node = plan.config.node.id;
+    let own = plan.shard.0;
     for copy in shard.broken() {
         tracing::error!(node, shard = own, "{}", damage_message(&copy));
     }
@@ -407,8 +413,11 @@ fn log_broken(plan: &ShardPlan, shard: &CoreShard) {
 /// Starts the background scrub at the configured rate. The scrub has ended once the returned handle has no strong
 /// references.
 fn begin_scrub(core: &Core, plan: &ShardPlan, engine: &Engine<ShardDisk, CoreRuntime>) -> Weak<()> {
-    let (live, engine) = (plan.node.settings.clone(), engine.clone());
-    let (node, shard, in_flight) = (plan.config.node.id, plan.shard.0, Rc::new(()));
+    let live = plan.node.settings.clone();
+    let engine = engine.clone();
+    let node = plan.config.node.id;
+    let shard = plan.shard.0;
+    let in_flight = Rc::new(());
     let ended = Rc::downgrade(&in_flight);
     let runtime = core.background();
     runtime.spawn(async move {

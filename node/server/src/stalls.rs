@@ -19,7 +19,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Reports the calling core's stalls from now on. A threshold of zero disables that.
 pub fn report_stalls(core: &Core, threshold: Duration, labels: &[Label]) {
-    let (labels, limiter) = (labels.to_vec(), RefCell::new(LogLimiter::default()));
+    let labels = labels.to_vec();
+    let limiter = RefCell::new(LogLimiter::default());
     let name: Vec<_> = labels.iter().map(|label| format!("{} {}", label.key(), label.value())).collect();
     let name = name.join(" ");
     let counter = move |task: &str| {
@@ -66,7 +67,8 @@ mod tests {
 
     #[test]
     fn warnings_are_rate_limited_and_count_those_left_out() {
-        let (mut limiter, start) = (LogLimiter::default(), Instant::now());
+        let mut limiter = LogLimiter::default();
+        let start = Instant::now();
         let admitted = [0, 1, 9, 10, 30].map(|second| limiter.admit(start + Duration::from_secs(second)));
         assert_eq!(admitted, [Some(0), None, None, Some(2), Some(0)]);
     }

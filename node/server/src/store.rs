@@ -234,7 +234,8 @@ impl Plan {
     }
 
     fn store(&self) -> Result<Store, StoreError> {
-        let (mut shards, mut devices) = (Vec::new(), Vec::new());
+        let mut shards = Vec::new();
+        let mut devices = Vec::new();
         for (shard, entry) in self.next.shards.iter().enumerate() {
             let directory = self.directory(entry.drive, shard);
             let device = fs::metadata(&directory).map_err(at(&directory))?.dev();
@@ -253,7 +254,8 @@ fn copy(from: &Path, to: &Path) -> Result<(), StoreError> {
     create_dir(to).map_err(at(to))?;
     for entry in fs::read_dir(from).map_err(at(from))? {
         let name = entry.map_err(at(from))?.file_name();
-        let (from, to) = (from.join(&name), to.join(&name));
+        let from = from.join(&name);
+        let to = to.join(&name);
         if from.is_dir() {
             copy(&from, &to)?;
         } else if name != LOCK {

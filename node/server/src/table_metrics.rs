@@ -86,11 +86,14 @@ impl Series {
 /// Adds up the partitions that are led here, by their table's label.
 async fn count(service: &CoreService) -> SortedMap<Arc<str>, Figures> {
     let context = &service.context;
-    let (label_of, now_ms) = (context.table_labels(), context.runtime.wall_ns() / 1_000_000);
-    let (mut tables, mut last) = (SortedMap::<_, Figures>::new(), None);
+    let label_of = context.table_labels();
+    let now_ms = context.runtime.wall_ns() / 1_000_000;
+    let mut tables = SortedMap::<_, Figures>::new();
+    let mut last = None;
     loop {
         for partition in context.shard.led_after(last.take(), PARTITIONS_AT_ONCE) {
-            let (row, counts) = (partition.row(), partition.counts());
+            let row = partition.row();
+            let counts = partition.counts();
             last = Some(row.id);
             let Some(label) = label_of(row.table) else { continue };
             let due_ms = service.changes.expiries_due_ms.borrow().get(&row.id).copied().unwrap_or(u64::MAX);

@@ -39,8 +39,9 @@ impl QuicTransport {
     /// Makes this the transport of a shard.
     pub fn attach(&self, service: &Rc<CoreService>) {
         self.local.replace(Rc::downgrade(service));
-        let (runtime, own, peers) =
-            (service.context.runtime, service.context.identity.place.shard, Rc::downgrade(&self.peers));
+        let runtime = service.context.runtime;
+        let own = service.context.identity.place.shard;
+        let peers = Rc::downgrade(&self.peers);
         runtime.spawn(async move {
             while peers.upgrade().map(|peers| peers.close_idle(own)).is_some() {
                 runtime.until_round(IDLE_CHECK_INTERVAL).await;

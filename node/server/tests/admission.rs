@@ -54,7 +54,8 @@ async fn repeat(client: TestClient, port: u16, hint: &[u8]) -> Vec<Option<Refusa
 #[test]
 fn a_write_that_a_router_repeats_is_not_throttled() {
     let cluster = Cluster::new();
-    let (node, port) = (start(&cluster), cluster.port);
+    let node = start(&cluster);
+    let port = cluster.port;
     assert_eq!(
         cluster.call_as(Role::Router, move |client| repeat(client, port, &[])),
         [None; TIMES as usize]
@@ -65,7 +66,8 @@ fn a_write_that_a_router_repeats_is_not_throttled() {
 #[test]
 fn a_native_client_gains_nothing_by_calling_its_writes_repeated() {
     let cluster = Cluster::new();
-    let (node, port) = (start(&cluster), cluster.port);
+    let node = start(&cluster);
+    let port = cluster.port;
     let refusals = cluster.call(move |client| repeat(client, port, &[]));
     assert!(refusals.contains(&REFUSED), "{refusals:?}");
     node.stop().unwrap();
@@ -74,7 +76,8 @@ fn a_native_client_gains_nothing_by_calling_its_writes_repeated() {
 #[test]
 fn an_sdk_gains_nothing_by_calling_its_writes_repeated() {
     let cluster = Cluster::new();
-    let (node, port) = (start(&cluster), cluster.port);
+    let node = start(&cluster);
+    let port = cluster.port;
     let refusals =
         cluster.call_as(Role::Router, move |client| repeat(client, port, AttemptHint::Retry.as_bytes()));
     assert!(refusals.contains(&REFUSED), "{refusals:?}");
@@ -84,12 +87,15 @@ fn an_sdk_gains_nothing_by_calling_its_writes_repeated() {
 #[test]
 fn a_committed_transaction_is_found_although_its_replay_is_throttled() {
     let cluster = Cluster::new();
-    let (node, port) = (start(&cluster), cluster.port);
+    let node = start(&cluster);
+    let port = cluster.port;
     let states = cluster.call_as(Role::Router, async move |client: TestClient| {
         let (lane, _) = client.open(port, SERVER_NAME).await;
         client.create_table(&lane, "ports").await;
         let word = find(&client, &lane, "ports", true).await.unwrap().word;
-        let (partition, generation, key) = (word.partition, word.generation, b"Hull");
+        let partition = word.partition;
+        let generation = word.generation;
+        let key = b"Hull";
         let item = encode_item(&Attributes::from_iter([("cargo", AttributeValue::B(vec![7; ITEM_BYTES]))]));
         let put = TransactAction {
             kind: ActionKind::Put,

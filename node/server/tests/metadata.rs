@@ -30,7 +30,8 @@ async fn await_tables(client: &TestClient, lane: &Lane, tables: u64) -> Metadata
 #[test]
 fn a_node_reports_which_groups_its_cores_lead() {
     let cluster = Cluster::new();
-    let (node, port) = (cluster.start(""), cluster.port);
+    let node = cluster.start("");
+    let port = cluster.port;
     let group = cluster.call(move |client| async move {
         let (lane, _) = client.open(port, SERVER_NAME).await;
         client.create_table(&lane, "ports").await;
@@ -48,7 +49,8 @@ fn a_node_reports_which_groups_its_cores_lead() {
 #[test]
 fn a_catalogue_node_serves_and_counts_lookups() {
     let cluster = Cluster::new();
-    let (node, port) = (cluster.start(""), cluster.port);
+    let node = cluster.start("");
+    let port = cluster.port;
     cluster.call(move |client| async move {
         let (lane, _) = client.open(port, SERVER_NAME).await;
         await_tables(&client, &lane, 0).await;
@@ -59,7 +61,8 @@ fn a_catalogue_node_serves_and_counts_lookups() {
         assert_eq!(find(&client, &lane, "berths", true).await, None);
 
         let PartitionLocation { word, .. } = found;
-        let (partition, generation) = (word.partition, word.generation);
+        let partition = word.partition;
+        let generation = word.generation;
         let get = Get { partition, generation, consistent: true, key: b"Hull" };
         assert!(decode::<GetResponse>(&client.call(&lane, &get).await).is_ok());
         let state = await_tables(&client, &lane, 1).await;
@@ -77,7 +80,8 @@ fn a_catalogue_node_serves_and_counts_lookups() {
 #[test]
 fn a_background_lookup_response_is_batched_or_sent_after_a_delay() {
     let cluster = Cluster::new();
-    let (node, port) = (cluster.start(""), cluster.port);
+    let node = cluster.start("");
+    let port = cluster.port;
     cluster.call(move |client| async move {
         let (lane, _) = client.open(port, SERVER_NAME).await;
         await_tables(&client, &lane, 0).await;
@@ -105,7 +109,8 @@ fn a_background_lookup_response_is_batched_or_sent_after_a_delay() {
 #[test]
 fn a_remote_map_converges_to_the_catalogue() {
     let cluster = Cluster::new();
-    let (node, port) = (cluster.start(""), cluster.port);
+    let node = cluster.start("");
+    let port = cluster.port;
     cluster.call(move |client| async move {
         let (lane, _) = client.open(port, SERVER_NAME).await;
         client.create_table(&lane, "ports").await;
@@ -130,7 +135,8 @@ fn a_remote_map_converges_to_the_catalogue() {
 #[test]
 fn a_node_serves_lookups_if_configured_and_not_beside_other_servers() {
     let cluster = Cluster::new();
-    let (mut node, port) = (cluster.start("metadata = [\"m1:7100\"]"), cluster.port);
+    let mut node = cluster.start("metadata = [\"m1:7100\"]");
+    let port = cluster.port;
     let servers = cluster.call(move |client| async move {
         let (lane, _) = client.open(port, SERVER_NAME).await;
         // It keeps a map all the same, for others that want to compare theirs.
@@ -166,7 +172,8 @@ fn server_of(cluster: &Cluster, port: u16) -> MetadataConfig {
 
 #[test]
 fn a_dedicated_metadata_server_syncs_from_the_nodes() {
-    let (cluster, port) = (Cluster::new(), free_port());
+    let cluster = Cluster::new();
+    let port = free_port();
     let node = cluster.start(&format!("metadata = [\"127.0.0.1:{port}\"]"));
     let config = server_of(&cluster, port);
     metadata::check_identity(&config).unwrap();

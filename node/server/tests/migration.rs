@@ -70,8 +70,9 @@ struct Mock {
 }
 
 fn mock(cluster: &Cluster, behaviour: Behaviour) -> Mock {
-    let (config, (stop, stopped), (bound, port)) =
-        (cluster.node_endpoint(), oneshot::channel(), mpsc::channel());
+    let config = cluster.node_endpoint();
+    let (stop, stopped) = oneshot::channel();
+    let (bound, port) = mpsc::channel();
     let core = run_core(CoreConfig::new("mock"), move |core| async move {
         let endpoint = Endpoint::bind(&core, config).unwrap();
         bound.send(endpoint.local_addr().port()).unwrap();
@@ -167,7 +168,8 @@ fn a_migration_within_the_last_segment_is_recognized() {
 
 #[test]
 fn stopped_upgraded_empty_and_foreign_nodes_allow_a_migration() {
-    let (cluster, stopped) = (Cluster::new(), free_port());
+    let cluster = Cluster::new();
+    let stopped = free_port();
     let mocks = [
         Behaviour::Member(CLUSTER, PROTOCOL_VERSION, vec![stopped]),
         Behaviour::Member(ClusterId(7), 8, Vec::new()),

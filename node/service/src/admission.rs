@@ -58,7 +58,8 @@ pub struct Admission<D: Disk, R: Runtime> {
 
 impl<D: Disk, R: Runtime> Admission<D, R> {
     pub(crate) fn new(context: Rc<ShardContext<D, R>>) -> Self {
-        let (node, core) = (&context.node, context.identity.place.shard.0.into());
+        let node = &context.node;
+        let core = context.identity.place.shard.0.into();
         let meters = Meters::new(context.runtime.clone(), node.settings.clone(), node.headroom.clone(), core);
         let budget = Rc::new(RequestBudget::new(node.request_memory));
         Self { meters, budget, writes: WriteQueue::new(), sheds_reads: Cell::default(), context }

@@ -141,7 +141,8 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
         let inner = open_exact(frame.body.slice_ref(&request.frame)).ok();
         let inner = inner.filter(|inner| Kind::from_number(inner.header.kind).is_some_and(is_management));
         let inner = inner.ok_or_else(|| invalid("OnBehalf must contain a management request"))?;
-        let (claimed, own) = (decode_event(&request.event)?, self.event(session, &inner));
+        let claimed = decode_event(&request.event)?;
+        let own = self.event(session, &inner);
         let mut event = Event {
             event_time: own.event_time,
             event_category: own.event_category,
@@ -189,7 +190,8 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
             return None;
         }
         let access = item_access(frame)?;
-        let (table, snapshot) = (self.table_of(&access)?, self.context.directory.get()?);
+        let table = self.table_of(&access)?;
+        let snapshot = self.context.directory.get()?;
         let name = &snapshot.tables.get(&table)?.name;
         snapshot.audited.includes(name.split(':').next()?, access.is_write).then(|| (access, name.clone()))
     }
@@ -246,7 +248,8 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
 
     /// The keys of a request's items, if its table records them.
     fn audited_keys(&self, access: &ItemAccess, frame: &Frame) -> Option<Vec<Attributes>> {
-        let (table, snapshot) = (self.table_of(access)?, self.context.directory.get()?);
+        let table = self.table_of(access)?;
+        let snapshot = self.context.directory.get()?;
         let schema =
             &snapshot.tables.get(&table).filter(|table| snapshot.audited.has_keys(&table.name))?.schema;
         let named = |key: &Vec<u8>| {

@@ -58,7 +58,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         free_bytes: impl Fn() -> u64,
         mut on_round: impl AsyncFnMut(bool),
     ) -> Halt {
-        let (registration, is_heard) = (Cell::new(None), Cell::new(false));
+        let registration = Cell::new(None);
+        let is_heard = Cell::new(false);
         let removal = Cell::new(None);
         let heartbeats = async { removal.set(Some(report(&self.heartbeats, free_bytes, &is_heard).await)) };
         let mut jobs: Vec<NamedLoop<'_>> = vec![
@@ -158,8 +159,8 @@ async fn run_workers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
         expired_per_second: Box::new(move || deletes.ttl_deletes_per_second()),
         expiry_delay: Box::new(move || delay.ttl_delay()),
     };
-    let (client, counts) =
-        (Rc::new(WorkerClient(Rc::downgrade(&service.context))), Rc::clone(&service.changes));
+    let client = Rc::new(WorkerClient(Rc::downgrade(&service.context)));
+    let counts = Rc::clone(&service.changes);
     let replicator = Rc::clone(&service.replicator);
     evenkeel_changes::run_workers(
         Rc::clone(&service.context.shard),
@@ -206,7 +207,8 @@ async fn publish_leaders<D: Disk, R: Runtime>(service: &Service<D, R>) {
 
 /// Requests quotas for the tables that native clients use, like a router. Without a response the last quotas stay.
 async fn refresh_quotas<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
-    let (natives, mut leader) = (&service.admission.meters.natives, None);
+    let natives = &service.admission.meters.natives;
+    let mut leader = None;
     loop {
         until_phase(&service.context.runtime, REPORT_INTERVAL, REPORTS_PHASE).await;
         let used = natives.ask(service.context.runtime.now_ns() / 1000);

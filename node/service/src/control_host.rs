@@ -23,7 +23,8 @@ pub struct ControlHost<D: Disk, R: Runtime> {
 impl<D: Disk, R: Runtime> ControlHost<D, R> {
     pub(crate) fn new(context: Rc<ShardContext<D, R>>, regions: Rc<dyn Regions>) -> Self {
         let ShardContext { runtime, shard, members, identity, .. } = &*context;
-        let (nodes, own) = (identity.nodes.clone(), identity.place);
+        let nodes = identity.nodes.clone();
+        let own = identity.place;
         let reconfigurator = Reconfigurator::new(runtime.clone(), shard.clone(), members.clone(), nodes, own);
         Self { reconfigurator: Rc::new(reconfigurator), regions, current: RefCell::default(), context }
     }

@@ -37,7 +37,8 @@ pub(crate) async fn probe_servers<D: Disk, R: Runtime>(context: &ShardContext<D,
     }
     for round in 0_u64.. {
         context.runtime.until_round(PROBE_INTERVAL).await;
-        let (map, is_default) = (context.identity.nodes.map(), context.node.settings.metadata().is_empty());
+        let map = context.identity.nodes.map();
+        let is_default = context.node.settings.metadata().is_empty();
         let up = selected(&map).into_iter().filter(|node| is_default && node.life == NodeStatus::Up);
         let places = up.map(|node| ShardAddr { node: node.address.id, shard: ShardId(0) });
         let probe = |place: ShardAddr| async move {

@@ -53,7 +53,8 @@ impl<D: Disk, R: Runtime> Detours<D, R> {
     /// Handles the first leg.
     pub(crate) async fn detour(&self, session: &Session, frame: &Frame) -> Response {
         let request = decode::<Detour>(frame)?;
-        let (to, bytes) = (ShardAddr::from(&request.to), request.frame.len());
+        let to = ShardAddr::from(&request.to);
+        let bytes = request.frame.len();
         // `Detoured` cannot name a console, which would pass for an administrator while enforcement is off.
         if session.principal.is_console
             || bytes > REQUEST_BYTES_MAX
@@ -96,8 +97,9 @@ impl<D: Disk, R: Runtime> Detours<D, R> {
             .get()
             .map_or(u64::MAX, |at_ns| self.context.runtime.now_ns().saturating_sub(at_ns));
         if age_ns >= PROBE_INTERVAL_NS && Rc::strong_count(destination) == 1 {
-            let (destination, transport, runtime) =
-                (destination.clone(), self.context.transport.clone(), self.context.runtime.clone());
+            let destination = destination.clone();
+            let transport = self.context.transport.clone();
+            let runtime = self.context.runtime.clone();
             self.context.runtime.spawn(async move {
                 let response = transport.ask(to, &AskClock {}).await;
                 destination.responded_ns.set(response.ok().map(|_| runtime.now_ns()));
@@ -114,7 +116,9 @@ impl<D: Disk, R: Runtime> Detours<D, R> {
         if !Kind::from_number(request.header.kind).is_some_and(|kind| self.may_forward(sender, kind)) {
             return Err(declined("this request needs a direct connection to the leader".to_owned()));
         }
-        let (is_router, is_admin, is_client) = (detoured.is_router, detoured.is_admin, detoured.is_client);
+        let is_router = detoured.is_router;
+        let is_admin = detoured.is_admin;
+        let is_client = detoured.is_client;
         let address = detoured.address.as_ref().map(|address| address.as_socket_addr());
         let client =
             Session::established(Principal { is_router, is_admin, is_client, ..Principal::default() })

@@ -72,11 +72,9 @@ async fn sample(runtime: &impl Runtime, seeds: &dyn Seeds) -> Vec<Result<SocketA
 /// Learns addresses from the seeds whenever heartbeats get no response, since the catalogue's leader may have moved. Never
 /// returns.
 pub async fn discover<D: Disk, R: Runtime>(heartbeats: &Heartbeats<D, R>, seeds: &dyn Seeds) {
-    let (runtime, own, nodes) = (
-        &heartbeats.context.runtime,
-        heartbeats.context.identity.place.node,
-        &heartbeats.context.identity.nodes,
-    );
+    let runtime = &heartbeats.context.runtime;
+    let own = heartbeats.context.identity.place.node;
+    let nodes = &heartbeats.context.identity.nodes;
     let is_lost = || {
         heartbeats
             .acknowledged_ns

@@ -135,13 +135,15 @@ impl<D: Disk, R: Runtime> CallRelay<D, R> {
     /// On a gateway: passes another region's call to the catalogue leader, and waits for its outcome.
     pub(crate) async fn receive_call(&self, origin: &Origin, frame: &Frame) -> Response {
         check_size(frame)?;
-        let (region, table) = (origin.region.clone(), origin.table.clone());
+        let region = origin.region.clone();
+        let table = origin.table.clone();
         if !origin.forwarding {
             let reason = format!("its pairing with {region} lacks --forward-control-plane");
             return Ok(reply(&frame.header, &CallOutcome::Denied(reason)));
         }
         let call = ForwardCall::from(&decode::<DeliverCall>(frame)?.0);
-        let (request, mut leader) = (DeliverCall(ForwardCall { region, table, ..call }), None);
+        let request = DeliverCall(ForwardCall { region, table, ..call });
+        let mut leader = None;
         let delivery = async {
             loop {
                 match self
@@ -162,7 +164,8 @@ impl<D: Disk, R: Runtime> CallRelay<D, R> {
 
     pub(crate) async fn deliver_call(&self, frame: &Frame) -> Response {
         let call = ForwardCall::from(&decode::<DeliverCall>(frame)?.0);
-        let (queue, id) = (self.call_queue()?, call.id);
+        let queue = self.call_queue()?;
+        let id = call.id;
         queue.offer(call, self.context.runtime.now_ns());
         let outcome = self.context.runtime.within(POLL_TIMEOUT, queue.until(|| queue.outcome(id))).await;
         Ok(reply(&frame.header, &outcome.unwrap_or_else(unanswered)))
@@ -204,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_call_runs_once_and_never_late() {
-        let (queue, done) = (CallQueue::default(), CallOutcome::Success(Vec::new()));
+        let queue = CallQueue::default();
+        let done = CallOutcome::Success(Vec::new());
         queue.offer(call(1), 0);
         assert_eq!(queue.take(0), Some(call(1)));
         queue.finish(1, done.clone());

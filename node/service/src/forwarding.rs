@@ -160,7 +160,8 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
             return rejection;
         }
         // Both are as of now: the ballot is that of the leader.
-        let (redirect, ballot) = (owner.redirect(), owner.report().ballot);
+        let redirect = owner.redirect();
+        let ballot = owner.report().ballot;
         match route_of(owner.row(), &redirect, ballot) {
             Some(route) if redirect.leader != Some(owner.member()) => {
                 Rejection::Owner(Box::new(route_response(route, &self.identity.nodes)))
@@ -178,7 +179,8 @@ mod tests {
 
     #[test]
     fn the_children_answer_for_a_partition_that_was_split() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let shard = with_partition(&runtime, &disk);
         let at = |key: u8| shard.owner(WHOLE, GENERATION, &[key]).map(|owner| owner.row().id.0);
         let over = |lower: u8, upper: Option<u8>| {

@@ -134,7 +134,9 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
 
     /// Runs a task that shutdown cancels and waits for.
     fn spawn_gateway_task(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
-        let (gateway, running, task) = (Rc::clone(self), self.context.tasks.clone(), Box::pin(task));
+        let gateway = Rc::clone(self);
+        let running = self.context.tasks.clone();
+        let task = Box::pin(task);
         self.context.runtime.spawn(async move {
             if !gateway.is_closed.get() {
                 unless(gateway.closed.notified(), task).await;

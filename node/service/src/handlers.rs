@@ -72,7 +72,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::RewriteKey) => self.region_router.route_rewrite(origin, frame).await,
             Some(Kind::ReplicaCall) => global_tables::replica_call_from(&self.context, origin, frame).await,
             _ => {
-                let (region, kind) = (&origin.region, frame.header.kind);
+                let region = &origin.region;
+                let kind = frame.header.kind;
                 let message = format!("request kind {kind:#06x} is not accepted from region {region}");
                 Err(Rejection::new(Cause::Unsupported, message))
             }
@@ -91,7 +92,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         batch: &mut dyn Iterator<Item = Frame>,
         postponed_since_ns: Option<u64>,
     ) {
-        let (session, began_ns) = (channel.session(), self.context.runtime.now_ns());
+        let session = channel.session();
+        let began_ns = self.context.runtime.now_ns();
         let arrived_ns = postponed_since_ns.unwrap_or(began_ns);
         let is_batch = channel.is_batch();
         let mut done = [0u32; Kind::TIMED.len()];
@@ -154,12 +156,14 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     fn spawn_request(self: &Rc<Self>, channel: Rc<dyn Channel>, frame: Frame, began_ns: u64) {
-        let (service, kind) = (Rc::clone(self), Kind::from_number(frame.header.kind));
+        let service = Rc::clone(self);
+        let kind = Kind::from_number(frame.header.kind);
         self.context.runtime.spawn_unboxed(async move {
             let _end = scopeguard::guard((), |()| service.context.end_request(channel.session()));
             let access = service.auditor.audited_access(channel.session(), &frame);
             // Boxed here, because spawning moves a future several times.
-            let (context, session) = (&service.context, channel.session());
+            let context = &service.context;
+            let session = channel.session();
             let permit = Demand::of(&service.admission, session, &frame)
                 .map_or_else(Permit::exempt, |demand| service.admission.budget.request(demand, began_ns));
             let (result, times) = if service.auditor.is_management(kind) {
@@ -175,10 +179,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 permit.settle(response.len());
                 permit
             });
-            let (response, took_ns) = (
-                context.response(session, &frame.header, result),
-                context.runtime.now_ns().saturating_sub(began_ns),
-            );
+            let response = context.response(session, &frame.header, result);
+            let took_ns = context.runtime.now_ns().saturating_sub(began_ns);
             match timed_index(kind) {
                 Some(index) => {
                     channel.send(&frame.header, with_times(response, times, took_ns));

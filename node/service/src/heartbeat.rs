@@ -51,8 +51,8 @@ pub async fn report<D: Disk, R: Runtime>(
             None => HeartbeatOutcome::Elsewhere(None),
         }
     };
-    let (nodes, reporter) =
-        (&heartbeats.context.identity.nodes, Reporter::new(own, heartbeats.context.node.incarnation));
+    let nodes = &heartbeats.context.identity.nodes;
+    let reporter = Reporter::new(own, heartbeats.context.node.incarnation);
     heartbeat::report(
         &heartbeats.context.runtime,
         &heartbeats.context.shard,

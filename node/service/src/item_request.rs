@@ -207,7 +207,8 @@ impl SizesWanted {
         done: &evenkeel_partition::Written,
         send: impl FnOnce(&Written<'_>) -> T,
     ) -> T {
-        let (old, new) = (size_only(self.old, done.sizes.old), size_only(self.new, done.sizes.new));
+        let old = size_only(self.old, done.sizes.old);
+        let new = size_only(self.new, done.sizes.new);
         send(&Written {
             slot: done.slot,
             old: done.old.as_deref().or(old.as_ref().map(|size| &size[..])),

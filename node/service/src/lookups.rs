@@ -100,7 +100,8 @@ fn check_complete<R: Runtime>(map_updater: &MapUpdater<R>) -> Result<(), Rejecti
 
 /// A map's status.
 pub fn describe<R: Runtime>(map_updater: &MapUpdater<R>) -> MetadataState {
-    let (is_whole, slot) = (map_updater.is_whole(), map_updater.slot());
+    let is_whole = map_updater.is_whole();
+    let slot = map_updater.slot();
     map_updater.read(|map| MetadataState {
         is_whole,
         slot,

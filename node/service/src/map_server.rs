@@ -42,8 +42,8 @@ impl<D: Disk, R: Runtime> MapServer<D, R> {
 
     /// Starts or stops maintaining a partition map, depending on whether this core must serve one.
     pub fn reconcile(&self) {
-        let (holds, listed) =
-            (catalogue(&self.context.shard).is_some(), self.context.node.settings.metadata());
+        let holds = catalogue(&self.context.shard).is_some();
+        let listed = self.context.node.settings.metadata();
         let own = self
             .context
             .identity
@@ -64,7 +64,8 @@ impl<D: Disk, R: Runtime> MapServer<D, R> {
         if !is_needed {
             return self.close();
         }
-        let (nodes, shard) = (self.context.identity.nodes.clone(), self.context.shard.clone());
+        let nodes = self.context.identity.nodes.clone();
+        let shard = self.context.shard.clone();
         let here = LocalShard {
             own: self.context.identity.place,
             shard: shard.clone(),
@@ -147,8 +148,8 @@ impl<D: Disk, R: Runtime> MapServer<D, R> {
             requests: self.context.counts.items(),
             ..map
         };
-        let (hint, mut response) =
-            (if self.context.is_stretched() { MetadataState::STRETCHED } else { &[] }, BytesMut::new());
+        let hint = if self.context.is_stretched() { MetadataState::STRETCHED } else { &[] };
+        let mut response = BytesMut::new();
         let now_ns = self.context.runtime.now_ns();
         let is_stale = self.map_updater().is_some_and(|map_updater| map_updater.is_stale(now_ns));
         encode_with_hint(&mut response, hint, &state, frame.header.request_id, stale_bits(is_stale));
@@ -165,13 +166,15 @@ impl<D: Disk, R: Runtime> MapServer<D, R> {
 
     /// The servers that clients should use for look-ups.
     fn metadata_servers(&self) -> Vec<MetadataServer> {
-        let (listed, nodes) = (self.context.node.settings.metadata(), &self.context.identity.nodes);
+        let listed = self.context.node.settings.metadata();
+        let nodes = &self.context.identity.nodes;
         if listed.is_empty() {
             let server = |place: ShardAddr| {
                 let (host, port) = nodes.address(place)?;
                 Some(MetadataServer { address: host_port(&host, port), place: Some(place) })
             };
-            let (holders, mut others) = (self.context.catalogue(), self.context.node.servers.lock().clone());
+            let holders = self.context.catalogue();
+            let mut others = self.context.node.servers.lock().clone();
             others.retain(|place| !holders.contains(place));
             return holders.into_iter().chain(others).filter_map(server).collect();
         }

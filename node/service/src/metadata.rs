@@ -62,7 +62,9 @@ impl<R: Runtime> MetadataService<R> {
     ) -> Rc<Self> {
         let sources = Rc::new(MapClient::<D, R>::new(transport.clone(), nodes.clone(), None));
         let map_updater = MapUpdater::new(runtime.clone(), sources, nodes.clone());
-        let (look_ups, servers, tasks) = (Cell::new(0), RefCell::default(), Cell::new(1));
+        let look_ups = Cell::new(0);
+        let servers = RefCell::default();
+        let tasks = Cell::new(1);
         let service = Rc::new(Self {
             map_updater,
             look_ups,
@@ -204,7 +206,8 @@ impl<R: Runtime> MetadataService<R> {
             Some(Kind::CompareMaps) => lookups::compare(&self.map_updater, frame).await,
             Some(Kind::AskMetadata) => {
                 decode::<AskMetadata>(frame)?;
-                let (servers, look_ups) = (self.servers.borrow().clone(), self.look_ups.get());
+                let servers = self.servers.borrow().clone();
+                let look_ups = self.look_ups.get();
                 let state = MetadataState { servers, look_ups, ..lookups::describe(&self.map_updater) };
                 Ok(reply_to_read(&frame.header, &state, self.map_updater.is_stale(self.runtime.now_ns())))
             }

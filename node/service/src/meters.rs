@@ -243,7 +243,9 @@ impl<R: Runtime> Meters<R> {
         self.busy.replace(busy);
         self.cap.set(Units::whole(self.live.partition_units().into()));
         self.throttles.set(self.live.throttles());
-        let (awake, mut led, mut now_us) = (self.awake.take(), Vec::new(), self.watch.refresh());
+        let awake = self.awake.take();
+        let mut led = Vec::new();
+        let mut now_us = self.watch.refresh();
         for (piece, ids) in awake.chunks(METERS_PER_YIELD).enumerate() {
             if piece > 0 {
                 self.runtime.sleep(YIELD_PAUSE).await;
@@ -329,7 +331,9 @@ impl<R: Runtime> Meters<R> {
         let tracked = self.tracked.borrow();
         let hot = tracked.iter().filter_map(|(partition, meter)| {
             let (load, key) = meter.boundary()?;
-            let (partition, generation, reason) = (*partition, meter.generation, SplitReason::Traffic);
+            let partition = *partition;
+            let generation = meter.generation;
+            let reason = SplitReason::Traffic;
             Some((load, SplitRequest { partition, generation, key, reason }))
         });
         let mut hot: Vec<(Units, SplitRequest)> = hot.collect();
@@ -409,7 +413,8 @@ mod tests {
 
     #[test]
     fn a_partition_is_capped_unless_throttling_is_off() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let shard = with_partition(&runtime, &disk);
         let counted = meters(&runtime, false);
         assert_eq!(flood(&counted, &shard, WHOLE), (1000, None));
@@ -424,9 +429,11 @@ mod tests {
 
     #[test]
     fn an_unexecuted_request_is_refunded() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let shard = with_partition(&runtime, &disk);
-        let (meters, whole) = (meters(&runtime, true), shard.serving(WHOLE, GENERATION).unwrap());
+        let meters = meters(&runtime, true);
+        let whole = shard.serving(WHOLE, GENERATION).unwrap();
         for _ in 0..10 {
             drop(meters.begin(&whole, AccessKind::Write, Units::whole(60), None).unwrap());
         }
@@ -436,9 +443,11 @@ mod tests {
 
     #[test]
     fn a_split_is_requested_where_it_bisects_the_load() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let shard = with_partition(&runtime, &disk);
-        let (meters, parent) = (meters(&runtime, true), shard.serving(WHOLE, GENERATION).unwrap());
+        let meters = meters(&runtime, true);
+        let parent = shard.serving(WHOLE, GENERATION).unwrap();
         let large = SplitRequest {
             partition: PartitionId(70),
             generation: GENERATION,
@@ -467,9 +476,11 @@ mod tests {
 
     #[test]
     fn a_busy_tenant_is_throttled_and_quiet_ones_lose_no_search() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let shard = with_partition(&runtime, &disk);
-        let (meters, whole) = (meters(&runtime, true), shard.serving(WHOLE, GENERATION).unwrap());
+        let meters = meters(&runtime, true);
+        let whole = shard.serving(WHOLE, GENERATION).unwrap();
         // The limit is 50 searches per second.
         let search = |tenant: u64, concurrency: usize| {
             let begin = |_| meters.begin(&whole, AccessKind::Read, UNIT, Some(tenant)).ok();
@@ -498,8 +509,8 @@ mod tests {
         let row = PartitionRow::catalogue(Vec::new());
         let count = TRACKED_PARTITIONS_MAX as u64 + 5;
         let metered = |id| (PartitionId(id), Rc::new(Meter::new(&row, UNIT, Units::ZERO, 0)));
-        let (meters, mut kept): (Vec<Metered>, Vec<Metered>) =
-            ((0..count).map(metered).collect(), Vec::new());
+        let meters: Vec<Metered> = (0..count).map(metered).collect();
+        let mut kept: Vec<Metered> = Vec::new();
         let mut tracked = |second: u64, load: &dyn Fn(u64) -> u64| -> Vec<u64> {
             for (id, meter) in &meters {
                 meter.settle(AccessKind::Write, Units::ZERO, Units::whole(load(id.0)), b"key");
@@ -524,7 +535,8 @@ mod tests {
 
     #[test]
     fn children_inherit_the_peak_of_their_parent() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let shard = with_partition(&runtime, &disk);
         let meters = meters(&runtime, true);
         for _ in 0..12 {
@@ -542,9 +554,11 @@ mod tests {
 
     #[test]
     fn an_idle_meter_sleeps_and_keeps_its_state() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let shard = with_partition(&runtime, &disk);
-        let (meters, whole) = (meters(&runtime, true), shard.serving(WHOLE, GENERATION).unwrap());
+        let meters = meters(&runtime, true);
+        let whole = shard.serving(WHOLE, GENERATION).unwrap();
         let pass = |seconds: u64| {
             for _ in 0..seconds {
                 runtime.pass(&disk, Duration::from_secs(1));

@@ -151,7 +151,8 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
 
     #[cold]
     fn check_operation(&self, replica: &Partition<D, R>, kind: u16) -> Result<(), Rejection> {
-        let (panics, table) = (&self.node.panics, replica.row().table);
+        let panics = &self.node.panics;
+        let table = replica.row().table;
         if let Some(operation) =
             panics.operations.iter().find(|one| (one.table, one.kind as u16) == (table, kind))
         {

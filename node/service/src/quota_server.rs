@@ -37,7 +37,8 @@ impl<D: Disk, R: Runtime> QuotaServer<D, R> {
         if *known != Some(tenure) {
             (*known, *global_admission) = (Some(tenure), GlobalAdmission::new(now_us));
         }
-        let (map_updater, now_ms) = (self.maps.map_updater(), self.context.runtime.wall_ns() / 1_000_000);
+        let map_updater = self.maps.map_updater();
+        let now_ms = self.context.runtime.wall_ns() / 1_000_000;
         let limited_us = |usage: &TableUse| {
             let made_ms =
                 map_updater.as_ref().and_then(|map_updater| map_updater.read(|map| map.made_ms(usage.table)));

@@ -120,8 +120,8 @@ impl<'a, D: Disk, R: Runtime> RebuildPoller<'a, D, R> {
     }
 
     async fn ask(&mut self) -> Option<Verdict> {
-        let (context, seen) =
-            (self.context, (!self.rebuild.is_resumed).then(|| self.seen.iter().copied().collect()));
+        let context = self.context;
+        let seen = (!self.rebuild.is_resumed).then(|| self.seen.iter().copied().collect());
         let request = AskRebuild { node: context.identity.place.node, uptime_ms: self.uptime_ms(), seen };
         let reply = context.call_leader(&mut self.leader, &request, Kind::RebuildState).await?;
         let RebuildState { awaited, running } = decode::<RebuildState>(&reply).ok()?.into();

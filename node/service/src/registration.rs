@@ -31,7 +31,8 @@ pub async fn register<D: Disk, R: Runtime>(host: &ControlHost<D, R>) -> Result<(
         store: host.context.identity.store,
         replaces: host.context.identity.replaces,
     };
-    let (own, message) = (host.context.identity.place, &message);
+    let own = host.context.identity.place;
+    let message = &message;
     let ask = |place: ShardAddr| async move {
         if place == own {
             register_local(host, message).await

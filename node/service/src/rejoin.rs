@@ -13,7 +13,8 @@ pub async fn rejoin<D: Disk, R: Runtime>(host: &ControlHost<D, R>) {
 
 /// Whether the catalogue's leader reports all local replicas as intact.
 async fn is_handled<D: Disk, R: Runtime>(host: &ControlHost<D, R>) -> bool {
-    let (own, incarnation) = (host.context.identity.place, host.context.node.incarnation);
+    let own = host.context.identity.place;
+    let incarnation = host.context.node.incarnation;
     let message = Rejoin { place: own, incarnation };
     for holder in host.context.catalogue() {
         let is_done = if holder == own {

@@ -59,7 +59,9 @@ impl<R: Runtime> Relay<R> {
             batches: RefCell::default(),
             failures: RefCell::default(),
         });
-        let (weak, inboxes, own) = (Rc::downgrade(&relay), relay.inboxes.clone(), relay.index());
+        let weak = Rc::downgrade(&relay);
+        let inboxes = relay.inboxes.clone();
+        let own = relay.index();
         relay.runtime.spawn(async move {
             loop {
                 let calls = inboxes[own].take().await;
@@ -91,7 +93,8 @@ impl<R: Runtime> Relay<R> {
         let request = frame::open(encode(0)).expect("sealed in the same expression");
         loop {
             let proxy = self.proxy(to);
-            let (inbox, (reply, mut result)) = (&self.inboxes[proxy], oneshot::channel());
+            let inbox = &self.inboxes[proxy];
+            let (reply, mut result) = oneshot::channel();
             let id = inbox.push(Call { to, address: address.clone(), request: request.clone(), reply });
             let _cancel = scopeguard::guard((), |()| drop(inbox.lock().calls.remove(&id)));
             let is_local = to.node == self.own.node;

@@ -10,7 +10,9 @@ use std::future::poll_fn;
 impl<D: Disk, R: Runtime> ShardContext<D, R> {
     /// Runs the handler of a request that has a task, and adds up its waits.
     pub(crate) async fn measure_waits<F: Future + Unpin>(&self, mut handler: F) -> (F::Output, NodeTimes) {
-        let (waits, mut times, mut waiting) = (self.shard.waits(), NodeTimes::default(), None);
+        let waits = self.shard.waits();
+        let mut times = NodeTimes::default();
+        let mut waiting = None;
         let output = poll_fn(|context| {
             if let Some((wait, since_ns)) = waiting.take() {
                 self.add_wait(&mut times, wait, since_ns, self.runtime.now_ns());

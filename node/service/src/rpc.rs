@@ -24,7 +24,8 @@ mod tests {
     #[test]
     fn requests_follow_leader_hints_and_try_no_shard_twice() {
         let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
-        let (runtime, targets) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let runtime = TestRuntime::new(1);
+        let targets = RefCell::new(Vec::new());
         let send = |at: ShardAddr| {
             targets.borrow_mut().push(at.node.0);
             let reply = match at.node.0 {

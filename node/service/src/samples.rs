@@ -53,7 +53,8 @@ impl Ring {
     /// Returns the page at `position`, and advances it.
     fn read(&self, position: &mut u64, now_ms: u64) -> Vec<StoredSample> {
         *position = (*position).clamp(self.first, self.end());
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         while bytes < PAGE_BYTES
             && let Some((at_ms, json)) = self.entries.get((*position - self.first) as usize)
         {
@@ -125,7 +126,8 @@ mod tests {
 
     #[test]
     fn a_ring_is_bounded_by_age_and_size_and_read_in_pages() {
-        let (mut ring, mut position) = (Ring::default(), 0);
+        let mut ring = Ring::default();
+        let mut position = 0;
         ring.push("expired", 0, 1000);
         ring.push("kept", 1500, 1000);
         assert_eq!(ring.read(&mut position, 1700), [StoredSample { age_ms: 200, json: "kept".to_owned() }]);

@@ -97,7 +97,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     fn assemble(context: Rc<ShardContext<D, R>>) -> Self {
-        let (gateway, settings) = (Rc::new(Gateway::new(context.clone())), &context.node.settings);
+        let gateway = Rc::new(Gateway::new(context.clone()));
+        let settings = &context.node.settings;
         let regions = GlobalTableClient { gateway: Rc::downgrade(&gateway), settings: settings.clone() };
         let control = Rc::new(ControlHost::new(context.clone(), Rc::new(regions)));
         let admission = Rc::new(Admission::new(context.clone()));

@@ -192,7 +192,8 @@ impl Session {
     pub(crate) fn negotiate(&self, own: ClusterId, frame: &Frame) -> Result<u16, Rejection> {
         let hello = decode::<Hello>(frame)?;
         hello.cluster.iter().try_for_each(|wanted| check_cluster(own, wanted.0.into()))?;
-        let (lowest, highest) = (u16::from(hello.version_min), u16::from(hello.version_max));
+        let lowest = u16::from(hello.version_min);
+        let highest = u16::from(hello.version_max);
         let version = choose_version(own, lowest, highest)
             .map_err(|text| Rejection::new(Cause::VersionMismatch, text))?;
         self.is_established.set(true);

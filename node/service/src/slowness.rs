@@ -84,7 +84,9 @@ impl<D: Disk, R: Runtime> SlownessDetector<D, R> {
     /// Runs the detector for as long as it is polled.
     pub(crate) async fn detect_slowness(&self) {
         let report = self.context.shard.health().retry(Job::Slow, None);
-        let (mut before, mut verdict, mut was_reading) = (Totals::default(), Verdict::default(), false);
+        let mut before = Totals::default();
+        let mut verdict = Verdict::default();
+        let mut was_reading = false;
         let mut drive_verdict = Verdict::default();
         while !self.context.runtime.mutant_enabled(SLOWNESS_IGNORED) {
             until_phase(&self.context.runtime, ROUND, REPORTS_PHASE).await;

@@ -51,7 +51,8 @@ impl LastRequest {
 
 /// Sends split requests to the catalogue's leader until dropped.
 pub async fn request_splits<D: Disk, R: Runtime>(admission: &Admission<D, R>) {
-    let (mut leader, mut last_sent) = (None, LastRequest::default());
+    let mut leader = None;
+    let mut last_sent = LastRequest::default();
     loop {
         until_phase(&admission.context.runtime, REPORT_INTERVAL, REPORTS_PHASE).await;
         let requests = admission.meters.split_requests();
@@ -69,7 +70,8 @@ pub async fn check_sizes<D: Disk, R: Runtime>(admission: &Admission<D, R>) {
         let bytes_max = admission.context.node.settings.partition_bytes_max();
         let doubles_in = Duration::from_secs(bytes_max / GROWTH_BYTES_PER_SECOND);
         admission.context.runtime.sleep(doubles_in.clamp(REPORT_INTERVAL, SIZES_INTERVAL)).await;
-        let (mut large, mut turn) = (Vec::new(), None);
+        let mut large = Vec::new();
+        let mut turn = None;
         loop {
             let next = admission.context.shard.led_after(turn, SIZES_AT_ONCE);
             turn = next.last().filter(|_| next.len() == SIZES_AT_ONCE).map(|last| last.row().id);
@@ -90,7 +92,8 @@ async fn split_request_of<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     bytes_max: u64,
 ) -> Option<SplitRequest> {
-    let (id, generation) = (partition.row().id, partition.row().generation);
+    let id = partition.row().id;
+    let generation = partition.row().generation;
     let has_many_vectors = partition.counts().items >= PARTITION_VECTORS_MAX
         && partition.table().is_some_and(|plan| plan.table.stored_vector_index().is_some());
     if id == PartitionId::CATALOGUE || (partition.counts().bytes < bytes_max && !has_many_vectors) {

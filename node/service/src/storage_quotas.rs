@@ -17,7 +17,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
 pub(crate) async fn follow_quotas<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
-    let (shared, mut leader) = (&context.node.tables_over_quota, None);
+    let shared = &context.node.tables_over_quota;
+    let mut leader = None;
     loop {
         until_phase(&context.runtime, INTERVAL, REPORTS_PHASE).await;
         if context.identity.place.shard == ShardId(0)

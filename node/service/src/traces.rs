@@ -55,7 +55,8 @@ impl Traces {
 
     /// The slowest requests whose origin part is stored here and that began since a time, slowest first; at most 100.
     pub fn slowest(&self, count: usize, since_us: u64) -> Vec<SlowRequest> {
-        let (kept, count) = (self.lock(), count.min(SLOWEST_MAX));
+        let kept = self.lock();
+        let count = count.min(SLOWEST_MAX);
         let mut slowest: Vec<(u64, &(String, TracePart))> = Vec::with_capacity(count + 1);
         // Sorting thousands would stall the core.
         for part in kept.parts.iter().filter(|(_, part)| part.is_origin && part.began_us >= since_us) {

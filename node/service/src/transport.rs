@@ -142,7 +142,8 @@ pub async fn try_in_turn<T, Fut: Future<Output = Result<T, Option<ShardAddr>>>>(
     places: impl IntoIterator<Item = ShardAddr>,
     ask: impl Fn(ShardAddr) -> Fut,
 ) -> Option<(ShardAddr, T)> {
-    let (mut next, mut request) = (VecDeque::from_iter(places), Vec::new());
+    let mut next = VecDeque::from_iter(places);
+    let mut request = Vec::new();
     while let Some(place) = next.pop_front() {
         if request.contains(&place) {
             continue;
@@ -162,7 +163,8 @@ mod tests {
 
     #[test]
     fn a_node_rejects_the_welcome_of_an_old_peer() {
-        let (cluster, place) = (ClusterId(1), ShardAddr::default());
+        let cluster = ClusterId(1);
+        let place = ShardAddr::default();
         let accept = |version| {
             let welcome =
                 Welcome { cluster, version, place, incarnation: 1, nodes: vec![], catalogue: vec![] };

@@ -249,7 +249,8 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         mut shortage: Shortage,
         resume_ns: u64,
     ) -> Result<(), WriteError> {
-        let (queue, runtime) = (&self.writes, &self.context.runtime);
+        let queue = &self.writes;
+        let runtime = &self.context.runtime;
         let id = lane_id(partition, ticket);
         if ticket.place.is_none() {
             queue.delayed[shortage as usize].update(|count| count + 1);
@@ -350,7 +351,8 @@ mod tests {
     #[test]
     fn a_loud_table_leaves_the_allowance_of_others() {
         let queue = WriteQueue::<MemoryDisk, TestRuntime>::new();
-        let (loud, quiet) = (TableId(1), TableId(2));
+        let loud = TableId(1);
+        let quiet = TableId(2);
         assert_eq!((0..100).filter(|_| queue.take_allowance(loud, 900, 0)).count(), 20);
         assert!(queue.take_allowance(quiet, 900, 0));
         queue.tick(ALLOWANCE_BURST_NS);

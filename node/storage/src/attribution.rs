@@ -111,8 +111,8 @@ mod tests {
             evenkeel_host::runtime::yield_now().await;
             Attribution::current()
         });
-        let (mut request, mut context) =
-            (pin!(attributed_request(7, handler)), Context::from_waker(Waker::noop()));
+        let mut request = pin!(attributed_request(7, handler));
+        let mut context = Context::from_waker(Waker::noop());
         assert!(request.as_mut().poll(&mut context).is_pending());
         assert_eq!(Attribution::set_target(target.0, target.1), None);
         assert_eq!(request.poll(&mut context), Some(Work::Request { kind: 7, target: Some(target) }).into());

@@ -197,7 +197,9 @@ mod tests {
 
     #[test]
     fn the_entries_of_two_other_leaders_count_towards_the_rate() {
-        let (mut throttle, mut now_ns, mut bytes) = (measured(), 0, 0);
+        let mut throttle = measured();
+        let mut now_ns = 0;
+        let mut bytes = 0;
         while bytes < 16 << 20 {
             now_ns = throttle.closed_until_ns(now_ns).unwrap_or(now_ns);
             throttle.charge(now_ns, OPEN_BYTES_MAX, STEADY);

@@ -35,7 +35,8 @@ fn overwrites_of_an_aged_table_take_few_large_operations() {
     let pages = table.shard.engine.pages().clone();
     let overwrite = |table: &mut Table, flushes| (0..flushes).for_each(|_| table.overwrite(FLUSHED, ITEMS));
     overwrite(&mut table, 24);
-    let (reads, writes) = (pages.cache_counts(), pages.write_counts());
+    let reads = pages.cache_counts();
+    let writes = pages.write_counts();
     overwrite(&mut table, 14);
     let puts = (14 * FLUSHED) as f64;
     let read_count = pages.cache_counts().device_reads - reads.device_reads;

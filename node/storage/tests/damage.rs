@@ -138,7 +138,8 @@ fn encrypted_pages_are_found_damaged_and_repaired() {
 fn reads_that_succeed_again_clear_only_a_mark_that_they_have_caused() {
     // When the replica is found to differ: never, before the read fails, or after it.
     for differs_at in [None, Some(0), Some(1)] {
-        let (runtime, disk) = (TestRuntime::new(2), flushed());
+        let runtime = TestRuntime::new(2);
+        let disk = flushed();
         let (engine, _) = open(&runtime, &disk, config()).unwrap();
         disk.set_faults(Faults { read_error_ppm: CERTAIN_PPM, ..Faults::default() });
         for step in 0..2 {
@@ -157,7 +158,8 @@ fn reads_that_succeed_again_clear_only_a_mark_that_they_have_caused() {
 
 #[test]
 fn reads_that_the_kernel_refuses_are_no_damage_and_leave_no_gap() {
-    let (runtime, disk) = (TestRuntime::new(2), flushed());
+    let runtime = TestRuntime::new(2);
+    let disk = flushed();
     let (engine, _) = open(&runtime, &disk, config()).unwrap();
     let first_frame = engine.wal().next_frame();
     (ITEMS + 1..=ITEMS + 5).for_each(|slot| append(&runtime, &disk, &engine, slot, 2));
@@ -175,7 +177,8 @@ fn reads_that_the_kernel_refuses_are_no_damage_and_leave_no_gap() {
     runtime.block_on(&disk, engine.scrubber().scrub_once(1 << 20, |fault| panic!("{fault}")));
     assert_eq!(engine.damage().damage(P1), None);
 
-    let (timer, recovering) = (runtime.clone(), disk.clone());
+    let timer = runtime.clone();
+    let recovering = disk.clone();
     runtime.spawn(async move {
         timer.sleep(Duration::from_secs(1)).await;
         recovering.set_faults(Faults::default());
@@ -188,7 +191,8 @@ fn reads_that_the_kernel_refuses_are_no_damage_and_leave_no_gap() {
 
 #[test]
 fn a_start_whose_reads_are_refused_fails_without_finding_corruption() {
-    let (runtime, disk) = (TestRuntime::new(2), flushed());
+    let runtime = TestRuntime::new(2);
+    let disk = flushed();
     disk.set_faults(Faults {
         read_error_ppm: CERTAIN_PPM,
         are_read_errors_transient: true,

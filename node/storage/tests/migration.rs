@@ -131,7 +131,8 @@ impl OldShard {
 fn every_old_version_continues_in_the_latest_one() {
     for version in FRAME_VERSION_FIRST..LOG_VERSION_MIN {
         let old = OldShard::new(version, Space::Plenty);
-        let (runtime, disk) = (TestRuntime::new(4), old.disk());
+        let runtime = TestRuntime::new(4);
+        let disk = old.disk();
         let engine = old.assert_migrates(&runtime, &disk);
         assert!(
             !old.new_frames(&disk.cut_power(|_, _, _| false)).is_empty(),
@@ -146,7 +147,8 @@ fn every_old_version_continues_in_the_latest_one() {
 fn a_full_disk_migrates_without_a_new_file_and_can_then_free_space() {
     for space in [Space::SpareFile, Space::Reserve] {
         let old = OldShard::new(LOG_VERSION_MIN - 1, space);
-        let (runtime, disk) = (TestRuntime::new(4), old.disk());
+        let runtime = TestRuntime::new(4);
+        let disk = old.disk();
         let engine = old.assert_migrates(&runtime, &disk);
         assert_eq!(old.new_frames(&disk)[0].resumes, space == Space::Reserve);
         assert!(disk.file_ids().iter().eq(old.files.keys()));
@@ -162,7 +164,8 @@ fn a_kill_or_a_power_cut_at_any_step_of_a_migration_leaves_the_old_shard_or_the_
     for space in [Space::Plenty, Space::SpareFile, Space::Reserve] {
         let old = OldShard::new(FRAME_VERSION_FIRST, space);
         let old_manifest = open_pages(&TestRuntime::new(4), &old.disk()).1;
-        let (runtime, disk) = (TestRuntime::new(5), old.disk());
+        let runtime = TestRuntime::new(5);
+        let disk = old.disk();
         disk.set_automatic(false);
         disk.hold_all();
         // The small budget makes the replay flush.
@@ -209,7 +212,8 @@ fn a_kill_or_a_power_cut_at_any_step_of_a_migration_leaves_the_old_shard_or_the_
 #[test]
 fn a_corrupt_old_wal_migrates_only_when_it_is_salvaged() {
     let old = OldShard::new(FRAME_VERSION_FIRST, Space::Plenty);
-    let (runtime, disk) = (TestRuntime::new(4), old.disk());
+    let runtime = TestRuntime::new(4);
+    let disk = old.disk();
     let (live, _) = frames(&old.files);
     let (file, last) = live.iter().rfind(|(_, frame)| frame.record_count > 0).unwrap();
     disk.rot(*file, u64::from(last.offset) + 200, 0);

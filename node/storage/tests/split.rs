@@ -610,7 +610,8 @@ fn check_middle(world: &World, id: PartitionId) {
     let middle = world.run(world.engine.reader().split_key(id)).unwrap().unwrap();
     let bytes = |(_, image): (&Vec<u8>, &Vec<u8>)| stored_item_bytes(image);
     let model = &world.state()[&id].1;
-    let (all, largest): (u64, _) = (model.iter().map(bytes).sum(), model.iter().map(bytes).max().unwrap());
+    let all: u64 = model.iter().map(bytes).sum();
+    let largest = model.iter().map(bytes).max().unwrap();
     let before: u64 = model.range(..middle).map(bytes).sum();
     assert!(before.abs_diff(all / 2) <= largest, "{before} of {all}");
 }

@@ -184,7 +184,8 @@ fn a_lost_child_is_detected() {
     shard.create(P2, G1, "x");
     shard.split(P1, "c", [LEFT, RIGHT]);
     shard.run(shard.cut()).unwrap();
-    let (shard, other) = (shard.restarted(), shard.restarted());
+    let other = shard.restarted();
+    let shard = shard.restarted();
     assert_eq!(shard.keys(), expected([(LEFT, "ab"), (RIGHT, "cdef"), (P2, "x")]));
     // This page file lacks the left child, and only the other WAL has its drop record.
     other.run(other.engine.drop_partition(LEFT, G2)).unwrap();

@@ -18,7 +18,9 @@ pub struct Centre {
 impl Centre {
     /// The mean of a sample, or `nearby` if that is about as good: a search prepares its query anew for each centre.
     pub fn of(metric: Metric, dimensions: usize, sample: &[Vec<f32>], nearby: Option<&Centre>) -> Centre {
-        let (mut mean, mut squares, share) = (vec![0.0; dimensions], 0.0, 1.0 / sample.len().max(1) as f64);
+        let mut mean = vec![0.0; dimensions];
+        let mut squares = 0.0;
+        let share = 1.0 / sample.len().max(1) as f64;
         for vector in sample.iter().map(|vector| metric.widen(vector)) {
             squares += dot(&vector, &vector) * share;
             mean.iter_mut().zip(vector).for_each(|(mean, x)| *mean += x * share);
@@ -102,14 +104,17 @@ impl Block {
         self.remove(key);
         self.push_code(vector);
         self.order.insert(self.rank(key), short(self.slots.len()));
-        let (key_bytes, attribute_bytes) = (short(key.len()), short(attributes.len()));
+        let key_bytes = short(key.len());
+        let attribute_bytes = short(attributes.len());
         self.slots.push(Slot { start: self.text.len() as u32, key_bytes, attribute_bytes });
         reserve(&mut self.text, key.len() + attributes.len());
         self.text.extend(key.iter().chain(attributes));
     }
 
     fn push_code(&mut self, vector: &[f32]) {
-        let (group, lane, bytes) = (self.slots.len() / LANES, self.slots.len() % LANES, self.code_bytes());
+        let group = self.slots.len() / LANES;
+        let lane = self.slots.len() % LANES;
+        let bytes = self.code_bytes();
         if lane == 0 {
             reserve(&mut self.codes, bytes);
             self.codes.resize((group + 1) * bytes, [0; LANES]);

@@ -14,7 +14,9 @@ const _: () = assert!(BITS_MAX / 4 * ENTRY_MAX as usize <= u16::MAX as usize, "a
 
 /// Pseudorandom signs, scaled so that a butterfly keeps lengths. Codes are never stored or sent, so these may change.
 static SIGNS: [f32; 2 * BITS_MAX] = {
-    let (mut signs, mut state, mut at) = ([0.0; 2 * BITS_MAX], 1u64, 0);
+    let mut signs = [0.0; 2 * BITS_MAX];
+    let mut state = 1u64;
+    let mut at = 0;
     while at < signs.len() {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         signs[at] = if state >> 63 == 0 { FRAC_1_SQRT_2 } else { -FRAC_1_SQRT_2 };
@@ -39,7 +41,8 @@ pub(crate) fn squared_distance(one: &[f64], other: &[f64]) -> f64 {
 #[inline(always)]
 fn sum_of(one: &[f64], other: &[f64], term: impl Fn(f64, f64) -> f64) -> f64 {
     assert_eq!(one.len(), other.len());
-    let ((one, one_rest), (other, other_rest)) = (one.as_chunks::<16>(), other.as_chunks::<16>());
+    let (one, one_rest) = one.as_chunks::<16>();
+    let (other, other_rest) = other.as_chunks::<16>();
     // The compiler may not reorder a floating-point sum, so the lanes are spelled out.
     let mut sums = [0.0; 16];
     for (x, y) in one.iter().zip(other) {
@@ -60,8 +63,10 @@ pub(crate) fn normalise(vector: &mut [f64]) -> f64 {
 
 /// The length of a vector, and its direction after a fixed pseudorandom rotation.
 pub(crate) fn rotate(mut vector: Vec<f64>) -> (f64, Vec<f32>) {
-    let (length, bits) = (normalise(&mut vector), 8 * code_bytes(vector.len()));
-    let (mut from, mut to) = (vec![0.0; bits], vec![0.0; bits]);
+    let length = normalise(&mut vector);
+    let bits = 8 * code_bytes(vector.len());
+    let mut from = vec![0.0; bits];
+    let mut to = vec![0.0; bits];
     from.iter_mut().zip(vector).for_each(|(narrow, wide)| *narrow = wide as f32);
     // Half of the stages spread each component over all others. The rest make the result look Gaussian.
     for signs in SIGNS.windows(bits).step_by(149).take(2 * bits.ilog2() as usize + 2) {
@@ -84,7 +89,8 @@ fn butterflies(from: &[f32], signs: &[f32], to: &mut [f32]) {
 /// For each of [`LANES`] interleaved codes, the sum of the table entries that its half bytes select.
 #[inline(always)]
 pub(crate) fn look_up<S: Simd>(simd: S, codes: &[[u8; LANES]], tables: &[[u8; 16]]) -> [u16; LANES] {
-    let (mut both, mut odd) = (u16x32::splat(simd, 0), u16x32::splat(simd, 0));
+    let mut both = u16x32::splat(simd, 0);
+    let mut odd = u16x32::splat(simd, 0);
     for (bytes, [low, high]) in codes.iter().zip(tables.as_chunks().0) {
         let bytes = u8x64::from_slice(simd, bytes);
         let low = u8x64::block_splat(u8x16::from_slice(simd, low));
@@ -97,7 +103,8 @@ pub(crate) fn look_up<S: Simd>(simd: S, codes: &[[u8; LANES]], tables: &[[u8; 16
         both += pairs;
         odd += pairs >> 8;
     }
-    let (even, mut sums) = (both - (odd << 8), [0; LANES]);
+    let even = both - (odd << 8);
+    let mut sums = [0; LANES];
     even.zip_low(odd).store_slice(&mut sums[..LANES / 2]);
     even.zip_high(odd).store_slice(&mut sums[LANES / 2..]);
     sums

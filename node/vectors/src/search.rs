@@ -86,7 +86,8 @@ impl Estimator {
     /// Collects the slots that a coarse bound does not put beyond `limit`, with their estimated cosines.
     #[inline(always)]
     fn scan<S: Simd>(&self, simd: S, block: &Block, limit: f64, found: &mut Vec<(u16, f32)>) {
-        let (limit, error) = ((limit - self.base) as f32, (self.sign_error + self.table_error) as f32);
+        let limit = (limit - self.base) as f32;
+        let error = (self.sign_error + self.table_error) as f32;
         let groups = block.codes.chunks_exact(block.code_bytes()).zip(&block.corrections);
         for (group, (codes, Corrections { length, scale, product, live })) in groups.enumerate() {
             let sums = look_up(simd, codes, &self.tables);
@@ -111,7 +112,8 @@ impl Estimator {
 
     /// The least and the greatest loss that a row is likely to have.
     fn bounds(&self, block: &Block, slot: usize, cosine: f64) -> (f64, f64) {
-        let (corrections, lane) = (&block.corrections[slot / LANES], slot % LANES);
+        let corrections = &block.corrections[slot / LANES];
+        let lane = slot % LANES;
         let known = self.weight * f64::from(corrections.product[lane]);
         let reach = self.reach * f64::from(corrections.length[lane]);
         let rounding = ROUNDING * (known.abs() + reach);
@@ -175,7 +177,8 @@ impl Search {
         if !Rc::ptr_eq(&self.estimator.centre, &block.centre().point) {
             self.estimator = Estimator::new(self.metric, &self.query, &block.centre().point);
         }
-        let (mut found, limit) = (Vec::with_capacity(LANES), self.limit());
+        let mut found = Vec::with_capacity(LANES);
+        let limit = self.limit();
         dispatch!(Level::new(), simd => self.estimator.scan(simd, block, limit, &mut found));
         if ranks.len() < block.row_count() {
             let mut is_wanted = vec![false; block.corrections.len() * LANES];
@@ -188,8 +191,8 @@ impl Search {
     /// Makes a candidate of a result of the latest scan. If the row is certain to exist and to pass the filter, it also
     /// rules out rows that are further away.
     pub fn propose(&mut self, block: &Rc<Block>, (slot, estimate): (u16, f32), is_certain: bool) {
-        let ((lower, upper), limit) =
-            (self.estimator.bounds(block, slot.into(), estimate.into()), self.limit());
+        let (lower, upper) = self.estimator.bounds(block, slot.into(), estimate.into());
+        let limit = self.limit();
         if lower < limit {
             if self.blocks.last().is_none_or(|last| !Rc::ptr_eq(last, block)) {
                 self.blocks.push(Rc::clone(block));

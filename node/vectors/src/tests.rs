@@ -85,7 +85,8 @@ fn codes_find_the_nearest_rows_of_awkward_data() {
         for metric in METRICS {
             let blocks = blocks(metric, rows);
             for top_k in [1, 10, 100] {
-                let (mut found, mut reads) = (0, 0);
+                let mut found = 0;
+                let mut reads = 0;
                 for query in queries {
                     let expected = exact(Search::new(metric, query, top_k), rows);
                     let (hits, read) = run(Search::new(metric, query, top_k), &blocks, rows);
@@ -93,7 +94,8 @@ fn codes_find_the_nearest_rows_of_awkward_data() {
                         hits.iter().filter(|hit| expected.iter().any(|one| one.score == hit.score)).count();
                     reads += read;
                 }
-                let (recall, reads) = (found as f64 / (queries.len() * top_k) as f64, reads / queries.len());
+                let recall = found as f64 / (queries.len() * top_k) as f64;
+                let reads = reads / queries.len();
                 let is_cheap = top_k > 10 || reads <= reads_max;
                 assert!(
                     recall >= 0.95 && is_cheap,

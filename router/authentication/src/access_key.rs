@@ -100,7 +100,8 @@ impl Session {
         let (ends_s, generation) =
             first.split_once(' ').map_or((first, None), |(ends_s, rest)| (ends_s, rest.parse().ok()));
         let ends_s = ends_s.parse().map_err(|_| SealError::Malformed)?;
-        let (id, secret) = (next()?.to_owned(), Zeroizing::new(next()?.to_owned()));
+        let id = next()?.to_owned();
+        let secret = Zeroizing::new(next()?.to_owned());
         Ok(Session { user: next()?.to_owned(), key: AccessKey { id, secret }, ends_s, generation })
     }
 }
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn a_sealed_secret_opens_for_its_user_and_key_only() {
-        let (key, access) = (sealing_key(), AccessKey::generate());
+        let key = sealing_key();
+        let access = AccessKey::generate();
         let sealed = access.seal(&key, "ann");
         assert_eq!(open_secret(&key, "ann", &access.id, &sealed), Ok(access.secret.clone()));
         assert_eq!(open_secret(&key, "bob", &access.id, &sealed), Err(SealError::Forged));
@@ -137,7 +139,8 @@ mod tests {
 
     #[test]
     fn session_token_round_trips() {
-        let (key, session) = (sealing_key(), Session::begin("ann\nof the sea", 1_700_000_000));
+        let key = sealing_key();
+        let session = Session::begin("ann\nof the sea", 1_700_000_000);
         let token = session.token(&key);
         assert_eq!(Session::open(&key, &token), Ok(session));
         assert_eq!(Session::open(&sealing_key(), &token), Err(SealError::WrongKey));

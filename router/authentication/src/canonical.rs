@@ -56,7 +56,8 @@ pub(crate) fn hash(
     body: &BodyHash,
 ) -> Digest {
     // Hashing one buffer is faster than hashing many small pieces.
-    let (out, uri) = (&mut Text::new(), head.uri());
+    let out = &mut Text::new();
+    let uri = head.uri();
     match (uri.path(), uri.query().unwrap_or_default()) {
         ("/", "") => push_lines(out, &[head.method(), "/", ""]),
         (raw_path, raw_query) => {

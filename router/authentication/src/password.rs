@@ -29,7 +29,8 @@ mod tests {
 
     #[test]
     fn passwords_and_hashes_are_unique() {
-        let (one, other) = (new_password(), new_password());
+        let one = new_password();
+        let other = new_password();
         assert!(one.len() == 40 && one.bytes().all(|byte| byte.is_ascii_hexdigit()), "{}", *one);
         assert_ne!(one, other);
         assert_ne!(hash_password(&one), hash_password(&other));

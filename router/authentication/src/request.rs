@@ -168,7 +168,8 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
     }
 
     fn check_time(&self, now_s: i64) -> Result<(), AuthenticationError> {
-        let (at, now) = (self.at, Timestamp(now_s));
+        let at = self.at;
+        let now = Timestamp(now_s);
         let good_for = match &self.claim.expires {
             None => SKEW_S,
             Some(text) => match text.parse::<i64>() {
@@ -179,7 +180,8 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
                 }
             },
         };
-        let (earliest, latest) = (Timestamp(now_s - good_for), Timestamp(now_s + SKEW_S));
+        let earliest = Timestamp(now_s - good_for);
+        let latest = Timestamp(now_s + SKEW_S);
         let fault = if at < earliest {
             format!("Signature expired: {at} is now earlier than {earliest} ({now} - {}.)", span(good_for))
         } else if at > latest {
@@ -269,7 +271,9 @@ fn read_header<'r>(header: &'r str, head: &'r impl RequestHead) -> Result<Claim<
     if algorithm != ALGORITHM {
         return Err(AuthenticationError::Incomplete(format!("Unsupported AWS 'algorithm': '{algorithm}'.")));
     }
-    let (mut credential, mut signature, mut signed_headers) = (None, None, None);
+    let mut credential = None;
+    let mut signature = None;
+    let mut signed_headers = None;
     for part in rest.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let Some((name, value)) = part.split_once('=') else {
             let text =

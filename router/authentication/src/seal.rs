@@ -251,7 +251,8 @@ mod tests {
         let key = SealingKey::create(&path).unwrap();
         let (both, next) = key.rotation();
         assert_eq!(both.rotation().1.ids(), next.ids(), "a rotation resumes");
-        let (old, new) = (both.seal("ann", b"old"), next.seal("ann", b"new"));
+        let old = both.seal("ann", b"old");
+        let new = next.seal("ann", b"new");
         let opens = |text: &str| {
             fs::write(&path, text).unwrap();
             assert_eq!(key.reload(&path).is_err(), text.is_empty());
@@ -266,7 +267,8 @@ mod tests {
 
     #[test]
     fn decryption_requires_the_same_owner() {
-        let (key, other) = (new_key(), new_key());
+        let key = new_key();
+        let other = new_key();
         let sealed = key.seal("ann", b"secret");
         assert_eq!(key.open("ann", &sealed).unwrap().as_slice(), b"secret");
         assert_eq!(key.open("bob", &sealed), Err(SealError::Forged));

@@ -29,7 +29,8 @@ impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // An out-of-range time, which no clock reaches, becomes the epoch.
         let at = OffsetDateTime::from_unix_timestamp(self.0).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-        let (date, time) = (at.date(), at.time());
+        let date = at.date();
+        let time = at.time();
         write!(f, "{:04}{:02}{:02}", date.year(), u8::from(date.month()), date.day())?;
         write!(f, "T{:02}{:02}{:02}Z", time.hour(), time.minute(), time.second())
     }

@@ -56,7 +56,8 @@ impl EventKind {
 impl EventRow {
     /// Creates a row, truncating long text.
     pub fn new(kind: EventKind, from_s: u64, until_s: Option<u64>, text: &str) -> EventRow {
-        let (word, text) = (kind.word(), shortened(text));
+        let word = kind.word();
+        let text = shortened(text);
         EventRow {
             day: from_s / DAY_S,
             at: format!("e{from_s:012} {word} {text}"),

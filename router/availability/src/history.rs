@@ -77,7 +77,8 @@ impl FailedWindow {
 impl History {
     /// Covers the complete windows in this range of Unix seconds.
     pub fn new(from_s: u64, until_s: u64) -> History {
-        let (from_s, until_s) = (from_s.div_ceil(WINDOW_S) * WINDOW_S, until_s - until_s % WINDOW_S);
+        let from_s = from_s.div_ceil(WINDOW_S) * WINDOW_S;
+        let until_s = until_s - until_s % WINDOW_S;
         History {
             period_s: from_s..until_s,
             began_s: from_s,

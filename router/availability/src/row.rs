@@ -71,7 +71,9 @@ impl ReporterKind {
 impl WindowRow {
     /// The row of a window.
     pub fn new(began_s: u64, window: &Window, teller: &Reporter) -> WindowRow {
-        let (kind, name, started_s) = (teller.kind.word(), shortened(&teller.name), teller.started_s);
+        let kind = teller.kind.word();
+        let name = shortened(&teller.name);
+        let started_s = teller.started_s;
         WindowRow {
             day: began_s / DAY_S,
             at: format!("w{began_s:012} {kind} {name} {started_s}"),
@@ -108,7 +110,8 @@ mod tests {
     use crate::tally::bucket;
 
     fn teller(zone: Option<&str>) -> Reporter {
-        let (kind, name) = (ReporterKind::Router, "db1:8000".to_owned());
+        let kind = ReporterKind::Router;
+        let name = "db1:8000".to_owned();
         Reporter { kind, name, zone: zone.map(str::to_owned), started_s: 1_800_000_123 }
     }
 

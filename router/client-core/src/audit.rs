@@ -50,7 +50,8 @@ control_requests!(as Read: ReadAudit => AuditPage, read_page);
 
 fn read_page(frame: &Frame) -> Result<AuditPage, DecodeError> {
     let page = decode::<AuditPage>(frame)?;
-    let (first, last) = (page.first.into(), page.last.into());
+    let first = page.first.into();
+    let last = page.last.into();
     Ok(AuditPage { text: page.text.to_string(), first, last, has_archive: page.has_archive })
 }
 

@@ -262,7 +262,8 @@ impl Client {
 
     /// The same with a fresh clock reading. Such options serve only one request.
     pub(crate) fn options_at(&self, now: Option<Instant>) -> Options<'_, Inner> {
-        let (trace, prefetched) = (self.trace.as_deref(), self.prefetched.as_deref());
+        let trace = self.trace.as_deref();
+        let prefetched = self.prefetched.as_deref();
         Options {
             deadline: self.deadline_from(|| now.unwrap_or_else(Instant::now)),
             now,

@@ -159,7 +159,8 @@ impl FailoverClient {
             all.push(Arc::new(Region { name, config, client, is_healthy, failed }));
         }
         let probes: Vec<_> = all.iter().map(|region| region.probe(Duration::MAX)).collect();
-        let (results, mut failures) = (join_all(probes).await, Vec::new());
+        let results = join_all(probes).await;
+        let mut failures = Vec::new();
         for (region, result) in all.iter().zip(results) {
             match result {
                 Ok(state) if state.is_behind => region.failed.notify_one(),
@@ -262,7 +263,8 @@ impl FailoverClient {
         mut request: impl FnMut(Client) -> F,
         is_idempotent: bool,
     ) -> Result<T, E> {
-        let (mut tried, mut worst) = (Vec::new(), None::<E>);
+        let mut tried = Vec::new();
+        let mut worst = None::<E>;
         let (mut region, mut client) = self.next_region(&[]).expect("a region was reached at the start");
         loop {
             let mut regional = client.clone();
@@ -319,11 +321,13 @@ impl Region {
     /// A copy for a forked process.
     fn after_fork(&self) -> Result<Region, Error> {
         self.client.get().map(Client::renew_after_fork).transpose()?;
-        let (is_healthy, failed) = (self.is_healthy.load(Ordering::Relaxed), Notify::new());
+        let is_healthy = self.is_healthy.load(Ordering::Relaxed);
+        let failed = Notify::new();
         if !is_healthy {
             failed.notify_one();
         }
-        let (name, config) = (self.name.clone(), self.config.after_fork());
+        let name = self.name.clone();
+        let config = self.config.after_fork();
         Ok(Region { name, config, client: self.client.clone(), is_healthy: is_healthy.into(), failed })
     }
 
@@ -353,12 +357,14 @@ impl Region {
 
     /// Returns the region to service after each failure, once it has the writes that the others took meanwhile.
     async fn monitor(self: Arc<Self>, all: Vec<Arc<Region>>) {
-        let (mut required, mut recovered) = (PROBES_MIN, None::<Instant>);
+        let mut required = PROBES_MIN;
+        let mut recovered = None::<Instant>;
         loop {
             self.failed.notified().await;
             let is_flapping = recovered.is_some_and(|at| at.elapsed() < STABLE_AFTER);
             required = if is_flapping { PROBES_MAX.min(2 * required) } else { PROBES_MIN };
-            let (mut passed, mut failed_at) = (0, Instant::now());
+            let mut passed = 0;
+            let mut failed_at = Instant::now();
             loop {
                 sleep(PROBE_INTERVAL).await;
                 passed += 1;

@@ -210,7 +210,8 @@ mod tests {
         let issued = rcgen::generate_simple_self_signed(["client.evenkeel".to_owned()]).unwrap();
         let text = format!("zone = \"b\"\n{}", COMPLETE.replace("certs/", ""));
         toml::from_str::<ClientFile>(&text).unwrap();
-        let (pem, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
+        let pem = issued.cert.pem();
+        let key = issued.signing_key.serialize_pem();
         for (name, content) in [(FILE, &text), ("ca.pem", &pem), ("client.pem", &pem), ("client.key", &key)] {
             std::fs::write(directory.path().join(name), content).unwrap();
         }

@@ -117,7 +117,8 @@ impl Scope {
 impl Client {
     /// Reads the settings with the cluster's own names, which every user may.
     pub async fn scope_rows(&self) -> Result<SecurityRows, Error> {
-        let (local, mut rows) = (self.with_local_catalogue(), Vec::new());
+        let local = self.with_local_catalogue();
+        let mut rows = Vec::new();
         for name in [LOCAL_REGION_SETTING, STRETCHED_SETTING, HOME_SETTING] {
             match local.as_ref().unwrap_or(self).security_row(name).await {
                 // Nodes of 0.4.0 show them only to administrators.
@@ -131,7 +132,8 @@ impl Client {
     /// The cluster's scope, without its peers. The last one stays in use while the catalogue is unavailable.
     pub fn scope(&self) -> BoxFuture<'_, Result<Arc<Scope>, Error>> {
         Box::pin(async move {
-            let (cache, now) = (&self.inner().scope, Instant::now());
+            let cache = &self.inner().scope;
+            let now = Instant::now();
             let known = match &mut *lock(cache) {
                 Some((scope, tried)) if now < *tried + REFRESH_INTERVAL => return Ok(Arc::clone(scope)),
                 // Only this request waits for the catalogue.
@@ -185,8 +187,8 @@ mod tests {
     fn an_arn_must_name_the_region_that_its_request_is_for() {
         let names = |text: &str| text.split(' ').map(str::to_owned).collect();
         let paired = Scope { region: Some("us".to_owned()), peers: names("eu"), ..Scope::default() };
-        let (stretched, unnamed) =
-            (Scope { stretched: names("us eu"), ..Scope::default() }, Scope::default());
+        let stretched = Scope { stretched: names("us eu"), ..Scope::default() };
+        let unnamed = Scope::default();
         for (scope, signed, addressed, accepted) in [
             (&paired, Some("us"), "us", "us"),
             (&paired, Some("eu"), "eu", "eu"),

@@ -145,7 +145,8 @@ fn identities() -> (ServerConfig, Arc<rustls::ClientConfig>) {
         .expect("they belong together");
     server.alpn_protocols = vec![ALPN.to_vec()];
     let crypto = QuicServerConfig::try_from(Arc::new(server)).expect("TLS 1.3 has the cipher of QUIC");
-    let (certificate, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
+    let certificate = issued.cert.pem();
+    let key = issued.signing_key.serialize_pem();
     let client = tls::client_config(certificate.as_bytes(), certificate.as_bytes(), key.as_bytes());
     (ServerConfig::with_crypto(Arc::new(crypto)), client.expect("they belong together"))
 }

@@ -122,7 +122,8 @@ mod tests {
     fn unusable_input_is_named() {
         let issued = rcgen::generate_simple_self_signed(vec!["client.evenkeel".to_owned()]).unwrap();
         let other = rcgen::generate_simple_self_signed(vec!["client.evenkeel".to_owned()]).unwrap();
-        let (certificate, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
+        let certificate = issued.cert.pem();
+        let key = issued.signing_key.serialize_pem();
         let other_key = other.signing_key.serialize_pem();
         assert!(client_config(certificate.as_bytes(), certificate.as_bytes(), key.as_bytes()).is_ok());
         let cases = [

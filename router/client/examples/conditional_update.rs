@@ -37,7 +37,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let berths = client.items("free-berths");
     berths.delete(("Hull", 7)).await?;
     let (meteor, aurora) = tokio::join!(take(&berths, 7, "Meteor"), take(&berths, 7, "Aurora"));
-    let (meteor, aurora) = (meteor?, aurora?);
+    let meteor = meteor?;
+    let aurora = aurora?;
     assert_eq!(meteor.ship, aurora.ship, "both get the same response");
     println!("one ship has the berth, after {} visit", meteor.visits.min(aurora.visits));
 

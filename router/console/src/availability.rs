@@ -70,7 +70,8 @@ impl Days {
         // One day goes first. Without a quorum, concurrent reads queue behind each other, and fail as an overload.
         let mut earlier = client.events_of(oldest_day..oldest_day + 1).await?;
         earlier.extend(client.events_of(oldest_day + 1..first_day).await?);
-        let (mut windows, mut events) = (Vec::new(), since(&earlier, from_s));
+        let mut windows = Vec::new();
+        let mut events = since(&earlier, from_s);
         for day in first_day..=now_s / DAY_S {
             let day = self.day(client, day, now_s).await?;
             let is_asked = |window: &&Value| {

@@ -81,7 +81,8 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_requests_share_one_query() {
-        let (cache, calls) = (Cached::new(Duration::from_secs(3600)), AtomicU64::new(0));
+        let cache = Cached::new(Duration::from_secs(3600));
+        let calls = AtomicU64::new(0);
         let both = tokio::join!(cache.get(count(&calls)), cache.get(count(&calls)));
         assert_eq!(both, (Ok(Bytes::from("1")), Ok(Bytes::from("1"))));
         let cache = Cached::new(Duration::ZERO);

@@ -65,7 +65,9 @@ impl EncryptionReport {
         if self.nodes.is_empty() {
             return String::new();
         }
-        let (roots, plaintext, rewriting) = (self.root_keys(), self.cluster.nodes(false), self.rewriting());
+        let roots = self.root_keys();
+        let plaintext = self.cluster.nodes(false);
+        let rewriting = self.rewriting();
         let mut lines =
             vec![format!("encryption at rest is {}, with root key {}", self.state(), list(&roots))];
         if roots.len() > 1 {

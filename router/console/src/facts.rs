@@ -114,7 +114,8 @@ pub(crate) mod tests {
     use evenkeel_model::{NodeId, NodeStatus};
 
     pub fn node(id: u32, zone: &str, life: NodeStatus, copies: u64) -> NodeState {
-        let (zone, host) = (zone.to_owned(), format!("db{id}"));
+        let zone = zone.to_owned();
+        let host = format!("db{id}");
         let address = NodeAddress { id: NodeId(id), zone, host, port_base: 7101, shards: 2 };
         NodeState { address, life, life_ms: None, silent_ms: 0, copies, load: ShardLoad::default() }
     }

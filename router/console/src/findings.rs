@@ -186,7 +186,8 @@ pub fn single_replica_risk(facts: &Facts) -> Option<Finding> {
 }
 
 fn missing_replicas(facts: &Facts) -> Vec<Finding> {
-    let (state, mut findings) = (&facts.state, Vec::new());
+    let state = &facts.state;
+    let mut findings = Vec::new();
     let [none, one, two, _] = state.partitions;
     let remedy = "the cluster rebuilds them if it can, so restart no other node meanwhile";
     let finding = |evidence: &str| Finding::new("replication", &replica_summary(state), evidence, remedy);

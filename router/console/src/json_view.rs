@@ -129,7 +129,8 @@ mod tests {
     #[test]
     fn a_node_that_is_down_leads_nothing_and_is_replaced_where_its_zone_has_another() {
         let node = |id: u32, zone: &str, life| {
-            let (zone, host) = (zone.to_owned(), format!("db{id}"));
+            let zone = zone.to_owned();
+            let host = format!("db{id}");
             let load = ShardLoad { leaders: 4, traffic: 10, ..ShardLoad::default() };
             let address = NodeAddress { id: NodeId(id), zone, host, port_base: 7101, shards: 1 };
             NodeState { address, life, life_ms: Some(1000), silent_ms: 0, copies: 7, load }

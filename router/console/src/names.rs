@@ -25,7 +25,9 @@ impl NodeNames {
 
     /// Turns "node 5" into "node 5 (db5)", and likewise each id in "nodes 5, 6".
     pub fn annotate(&self, text: &str) -> String {
-        let (mut annotated, mut expects_id, mut is_list) = (String::new(), false, false);
+        let mut annotated = String::new();
+        let mut expects_id = false;
+        let mut is_list = false;
         for word in text.split_inclusive([' ', '\n']) {
             let (stem, rest) = word.split_at(word.trim_end_matches([' ', '\n', ',', '.', ':', ';']).len());
             let id = stem.parse().ok().filter(|_| expects_id).map(NodeId);

@@ -21,8 +21,10 @@ pub struct Outage {
 impl Outage {
     pub fn new(nodes: Vec<ProbedNode>) -> Outage {
         let replicas = nodes.iter().filter(|node| node.holds_catalogue);
-        let (total, up) = (replicas.clone().count(), replicas.filter(|node| node.error.is_none()).count());
-        let (needed, count) = (total / 2 + 1, format!("{up} of {total} catalogue replicas reachable"));
+        let total = replicas.clone().count();
+        let up = replicas.filter(|node| node.error.is_none()).count();
+        let needed = total / 2 + 1;
+        let count = format!("{up} of {total} catalogue replicas reachable");
         let has_empty = nodes.iter().any(|node| node.empty_node.is_some());
         let restart = if has_empty {
             "give the empty nodes their volumes back, and start any other member: the cluster then resumes by itself"

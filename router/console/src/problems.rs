@@ -80,7 +80,8 @@ fn other_findings(problems: &Problems) -> Vec<Finding> {
     if let Some(PreparedTransaction { partition, age_ms: age_ms @ STUCK_AFTER_MS.. }) =
         problems.oldest_prepared
     {
-        let (subject, seconds) = (subject(problems, [partition]), age_ms / 1000);
+        let subject = subject(problems, [partition]);
+        let seconds = age_ms / 1000;
         let evidence =
             format!("{subject}a transaction has been prepared for {seconds} s; its keys are locked");
         let summary = "A stuck transaction keeps keys locked.";
@@ -149,7 +150,8 @@ fn replica_finding(problems: &Problems, replicas: &[&ReplicaProblem]) -> Finding
 fn job_finding(problems: &Problems, jobs: &[&FailingJob]) -> Finding {
     let FailingJob { kind, place, partition, age_ms, attempts, error } = jobs[0];
     let subject = subject(problems, jobs.iter().filter_map(|job| job.partition));
-    let (node, seconds) = (place.node, age_ms / 1000);
+    let node = place.node;
+    let seconds = age_ms / 1000;
     let is_one_shard = jobs.iter().all(|job| job.place == *place);
     let at =
         if is_one_shard { format!("node {node}, shard {}", place.shard) } else { format!("node {node}") };
@@ -238,7 +240,8 @@ mod tests {
     #[test]
     fn a_clock_offset_takes_one_line_per_node_and_is_not_called_a_job() {
         let job = |shard| {
-            let (kind, error) = (CLOCK.to_owned(), "its clock is 900 ms behind".to_owned());
+            let kind = CLOCK.to_owned();
+            let error = "its clock is 900 ms behind".to_owned();
             let place = ShardAddr { node: NodeId(3), shard: ShardId(shard) };
             FailingJob { kind, place, partition: None, age_ms: 12_000, attempts: 9, error }
         };
@@ -280,9 +283,10 @@ mod tests {
     fn the_partitions_with_one_cause_take_one_line() {
         let mut problems = Problems::default();
         for id in 1..=3 {
-            let (partition, place) =
-                (PartitionId(id), ShardAddr { node: NodeId(3), shard: ShardId(id as u16) });
-            let (condition, reason) = (ReplicaCondition::Unresponsive, "its leader is on node 1".to_owned());
+            let partition = PartitionId(id);
+            let place = ShardAddr { node: NodeId(3), shard: ShardId(id as u16) };
+            let condition = ReplicaCondition::Unresponsive;
+            let reason = "its leader is on node 1".to_owned();
             problems.add_replica(ReplicaProblem { partition, place, condition, reason });
             problems.tables.push((partition, if id < 3 { "orders" } else { "ships" }.to_owned()));
         }
@@ -293,7 +297,8 @@ mod tests {
 
     #[test]
     fn each_problem_is_named_and_raises_the_urgency() {
-        let (partition, place) = (PartitionId(7), ShardAddr { node: NodeId(3), shard: ShardId(1) });
+        let partition = PartitionId(7);
+        let place = ShardAddr { node: NodeId(3), shard: ShardId(1) };
         let urgency = |problems: &Problems| findings(problems).iter().map(|finding| finding.severity).max();
         let mut problems = Problems {
             oldest_prepared: Some(PreparedTransaction { partition, age_ms: 20 }),
@@ -301,13 +306,15 @@ mod tests {
             ..Problems::default()
         };
         assert_eq!((lines(&problems).len(), urgency(&problems)), (0, None));
-        let (kind, error) = ("archive".to_owned(), "access denied".to_owned());
+        let kind = "archive".to_owned();
+        let error = "access denied".to_owned();
         problems.jobs.push(FailingJob { kind, place, partition: None, age_ms: 12_000, attempts: 9, error });
         problems.job_count = 3;
         assert_eq!(urgency(&problems), Some(Warning));
         problems.oldest_prepared = Some(PreparedTransaction { partition, age_ms: 40_000 });
         assert_eq!(urgency(&problems), Some(Critical));
-        let (condition, reason) = (ReplicaCondition::Quarantined, "flush panicked".to_owned());
+        let condition = ReplicaCondition::Quarantined;
+        let reason = "flush panicked".to_owned();
         problems.add_replica(ReplicaProblem { partition, place, condition, reason });
         let expected = [
             "archive job on node 3 failing for 12 s (9 attempts): access denied",

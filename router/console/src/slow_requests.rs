@@ -57,7 +57,8 @@ fn breakdown(parts: &[TracePart]) -> TimeBreakdown {
         }
         return breakdown;
     }
-    let (mut since_ns, mut awaited) = (0, 0u32);
+    let mut since_ns = 0;
+    let mut awaited = 0u32;
     for step in &origin.steps {
         let took_ns = step.after_ns.saturating_sub(since_ns);
         if awaited > 0 {

@@ -215,7 +215,8 @@ impl Constraints {
 
 /// The length constraint that a string violates, if any.
 fn length_violation(text: &str, characters: &RangeInclusive<usize>) -> Option<String> {
-    let (least, most) = (characters.start(), characters.end());
+    let least = characters.start();
+    let most = characters.end();
     match text.chars().count() {
         found if found < *least => Some(format!("Member must have length greater than or equal to {least}")),
         found if found > *most => Some(format!("Member must have length less than or equal to {most}")),

@@ -55,7 +55,9 @@ pub(crate) enum Keys<'a> {
 
 impl<'a> IamAction<'a> {
     pub fn new(operation: Operation, table: &'a str) -> IamAction<'a> {
-        let (name, rule, context) = (operation.name(), operation.rule(), Context::default());
+        let name = operation.name();
+        let rule = operation.rule();
+        let context = Context::default();
         IamAction { name, rule, context, table, part: Part::Table, keys: Vec::new() }
     }
 
@@ -97,7 +99,9 @@ impl<'a> IamAction<'a> {
     /// # Errors
     /// The request does not fit the table, and must not run.
     pub fn resolve(&mut self, table: &TableRow) -> Result<(), ApiError> {
-        let (name, mut leading, mut scans) = (self.partition_key(table)?, Vec::new(), false);
+        let name = self.partition_key(table)?;
+        let mut leading = Vec::new();
+        let mut scans = false;
         let result = self.keys.iter().try_for_each(|keys| {
             keys.visit(table, &mut |key| match key {
                 Some(key) => leading.extend(key.get(name).and_then(key_text)),

@@ -122,7 +122,8 @@ fn rejected(fault: KeyFault<'_>) -> ApiError {
 
 /// The attributes in the keys of a table and of its indexes, each once.
 pub fn key_attributes(table: &TableRow) -> Vec<&KeyAttribute> {
-    let (schema, features) = (&table.schema, &table.features);
+    let schema = &table.schema;
+    let features = &table.features;
     let global = features.global.iter().flat_map(|index| index.typed_attributes());
     let own = std::iter::once(&schema.partition).chain(&schema.sort);
     let mut attributes: Vec<&KeyAttribute> = Vec::new();

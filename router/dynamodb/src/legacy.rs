@@ -42,7 +42,8 @@ pub fn check_mixed(legacy: &[(&str, bool)], expressions: &[(&str, bool)]) -> Res
     let given = |list: &[(&str, bool)]| -> Vec<String> {
         list.iter().filter(|(_, given)| *given).map(|(name, _)| (*name).to_owned()).collect()
     };
-    let (legacy, expressions) = (given(legacy), given(expressions));
+    let legacy = given(legacy);
+    let expressions = given(expressions);
     if legacy.is_empty() || expressions.is_empty() {
         return Ok(());
     }
@@ -248,7 +249,8 @@ fn test(
             out.combine(Logic::And);
         }
         "BETWEEN" => {
-            let (low, high) = (next(), next());
+            let low = next();
+            let high = next();
             if let (Operand::Value(low), Operand::Value(high)) = (&low, &high)
                 && low.order(high) == Some(Ordering::Greater)
             {

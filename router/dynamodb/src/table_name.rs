@@ -189,7 +189,8 @@ mod tests {
         let invalid = |text: &str| Err(format!("One or more parameter values were invalid: {text}"));
         let arn = |resource: &str| format!("arn:aws:dynamodb:r:0:{resource}");
         let no_resource = |arn: &str| invalid(&format!("Provided Arn is not a DynamoDB resource arn: {arn}"));
-        let (index, stream) = (arn("table/orders/index/x"), arn("table/orders/stream/2026"));
+        let index = arn("table/orders/index/x");
+        let stream = arn("table/orders/stream/2026");
         let only_tables = format!(
             "Invalid resource arn provided, only table or stream is accepted. Provided resource arn: {index}"
         );

@@ -103,7 +103,8 @@ mod tests {
     #[test]
     fn a_throttle_names_its_reason_and_its_table_where_sdks_look_for_them() {
         let provisioned = table(Some(Throughput { read_units: 5, write_units: 6 }));
-        let (on_demand, exceeded) = (table(None), "ProvisionedThroughputExceededException");
+        let on_demand = table(None);
+        let exceeded = "ProvisionedThroughputExceededException";
         let cases = [
             (
                 (ExceededLimit::Table, Operation::PutItem, &provisioned),

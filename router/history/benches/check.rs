@@ -30,7 +30,8 @@ fn record(workload: Workload, seed: u64) -> History {
     let mut history = History::new();
     let mut store = vec![Image::Absent; usize::try_from(workload.keys).expect("few keys")];
     let mut clients: Vec<_> = (0..workload.clients).map(|_| Client::Idle).collect();
-    let (mut begun, mut time) = (0, 0);
+    let mut begun = 0;
+    let mut time = 0;
     while begun < workload.operations {
         time += 1;
         let client = random.below(workload.clients);

@@ -40,7 +40,8 @@ impl Verdict {
 /// Checks the writes and the strong reads of a history. Session and eventual reads promise less and are
 /// left to [`crate::reads`].
 pub fn check(history: &History, limits: Limits) -> Verdict {
-    let (mut operations, mut undecided) = (0, Vec::new());
+    let mut operations = 0;
+    let mut undecided = Vec::new();
     let keys = history.keys();
     for key in &keys {
         let (parts, spans) = parts(history.of_key(key));

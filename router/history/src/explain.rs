@@ -80,7 +80,8 @@ fn cut(spans: &[Span], ends: &[usize], count: usize) -> Vec<Span> {
 /// The least number of ends after which there is no order. Longer prefixes have none either. A prefix that
 /// cannot be decided counts as having one.
 fn shortest_failing(spans: &[Span], ends: &[usize], budget: &mut Budget) -> usize {
-    let (mut explained, mut failing) = (0, ends.len());
+    let mut explained = 0;
+    let mut failing = ends.len();
     while failing - explained > 1 {
         let middle = usize::midpoint(explained, failing);
         if search(&cut(spans, ends, middle), budget) == SearchResult::Nothing {

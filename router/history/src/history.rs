@@ -94,7 +94,8 @@ impl History {
     pub fn respond(&mut self, time: u64, id: u64, outcome: Outcome) -> Result<(), EventFault> {
         let &index = self.by_id.get(&id).ok_or(EventFault::NotInvoked { id })?;
         let operation = &mut self.operations[index];
-        let (invoked, request) = (operation.invoked, operation.request);
+        let invoked = operation.invoked;
+        let request = operation.request;
         if operation.response.is_some() {
             return Err(EventFault::AlreadyEnded { id });
         }

@@ -36,10 +36,12 @@ impl fmt::Display for UnwrittenRead {
 impl fmt::Display for NonMonotonicRead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let NonMonotonicRead { earlier, later } = self;
-        let (key, client) = (&later.key, later.client);
+        let key = &later.key;
+        let client = later.client;
         let images = seen(earlier).zip(seen(later));
         let (first, second) = images.expect("both reads saw something");
-        let (first_id, second_id) = (earlier.id, later.id);
+        let first_id = earlier.id;
+        let second_id = later.id;
         write!(
             f,
             "key {key:?}: client {client} saw {first} in operation {first_id} and older, {second}, in operation {second_id}"

@@ -282,7 +282,8 @@ impl<'a> Search<'a> {
 
     fn unlink(&mut self, number: usize) {
         for node in [beginning(number), end(number)] {
-            let (before, behind) = (self.previous[node], self.next[node]);
+            let before = self.previous[node];
+            let behind = self.next[node];
             self.next[before] = behind;
             if let Some(link) = self.previous.get_mut(behind) {
                 *link = before;
@@ -293,7 +294,8 @@ impl<'a> Search<'a> {
     /// Undoes [`unlink`](Self::unlink). Must be called in reverse order.
     fn relink(&mut self, number: usize) {
         for node in [end(number), beginning(number)] {
-            let (before, behind) = (self.previous[node], self.next[node]);
+            let before = self.previous[node];
+            let behind = self.next[node];
             self.next[before] = node;
             if let Some(link) = self.previous.get_mut(behind) {
                 *link = node;
@@ -326,7 +328,8 @@ fn links(spans: &[Span], required: &[usize]) -> (Vec<usize>, Vec<usize>) {
         let span = &spans[required[number(node)]];
         if is_beginning(node) { (span.invoked, false) } else { (span.ended.unwrap_or(u64::MAX), true) }
     });
-    let (mut next, mut previous) = (vec![nodes; nodes], vec![HEAD; nodes]);
+    let mut next = vec![nodes; nodes];
+    let mut previous = vec![HEAD; nodes];
     let mut last = HEAD;
     for node in order {
         next[last] = node;

@@ -67,7 +67,8 @@ fn add_edges<'a>(chain: &'a Chain, behind: &mut Successors<'a>) {
             behind.entry(one).or_default().entry(other).or_insert((kind, chain.key.as_str()));
         }
     };
-    let (mut writer, mut readers) = (None, Vec::new());
+    let mut writer = None;
+    let mut readers = Vec::new();
     for version in &chain.versions {
         if let Some(next) = version.writer {
             writer.into_iter().for_each(|before| note(before, next, Dependency::WriteWrite));
@@ -83,7 +84,8 @@ fn add_edges<'a>(chain: &'a Chain, behind: &mut Successors<'a>) {
 
 /// The shortest cycle through an operation.
 fn cycle_through(first: u64, behind: &Successors<'_>) -> Option<Cycle> {
-    let (mut from, mut next) = (BTreeMap::new(), VecDeque::from([first]));
+    let mut from = BTreeMap::new();
+    let mut next = VecDeque::from([first]);
     while let Some(operation) = next.pop_front() {
         for &other in behind.get(&operation).into_iter().flat_map(BTreeMap::keys) {
             if from.contains_key(&other) {
@@ -100,7 +102,8 @@ fn cycle_through(first: u64, behind: &Successors<'_>) -> Option<Cycle> {
 }
 
 fn cycle_of(first: u64, from: &BTreeMap<u64, u64>, behind: &Successors<'_>) -> Cycle {
-    let (mut steps, mut other) = (Vec::new(), first);
+    let mut steps = Vec::new();
+    let mut other = first;
     loop {
         let operation = from[&other];
         let (kind, key) = behind[&operation][&other];

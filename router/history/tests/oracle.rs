@@ -111,7 +111,8 @@ struct Running {
 
 /// A correct history: each operation applies between invocation and response; abandoned ones at any time or never.
 fn valid_history(random: &mut Random) -> History {
-    let (mut history, mut there) = (History::new(), Image::Absent);
+    let mut history = History::new();
+    let mut there = Image::Absent;
     let clients = 2 + random.below(2);
     let unknown_once_in = random.pick(&[2, 8, 8, 8]);
     let mut running: Vec<Running> = Vec::new();
@@ -248,7 +249,10 @@ fn weakened(history: &History, explanation: &Explanation) -> History {
 #[test]
 fn the_checker_and_the_search_of_all_orders_agree() {
     let seed = seed(1);
-    let (mut right, mut wrong, mut unknown, mut shortened) = (0, 0, 0, 0);
+    let mut right = 0;
+    let mut wrong = 0;
+    let mut unknown = 0;
+    let mut shortened = 0;
     for number in 0..HISTORIES {
         let mut random = Random(seed.wrapping_mul(0x2545_F491_4F6C_DD1D).wrapping_add(number));
         let mut history = valid_history(&mut random);

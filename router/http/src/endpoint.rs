@@ -442,7 +442,8 @@ mod tests {
         let issued = rcgen::generate_simple_self_signed(["node.evenkeel".to_owned()]).unwrap();
         let ca = directory.path().join("ca.pem");
         std::fs::write(&ca, issued.cert.pem()).unwrap();
-        let (chain, key) = (vec![issued.cert.der().clone()], issued.signing_key.serialize_der());
+        let chain = vec![issued.cert.der().clone()];
+        let key = issued.signing_key.serialize_der();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let config = builder.unwrap().with_no_client_auth();

@@ -174,7 +174,8 @@ impl Access {
         user: Option<&str>,
         region: &str,
     ) -> Result<Caller<'_>, ApiError> {
-        let (is_checked, is_enforced) = (self.mode != AuthenticationMode::Off, self.live.is_enforced());
+        let is_checked = self.mode != AuthenticationMode::Off;
+        let is_enforced = self.live.is_enforced();
         let mut signer = None;
         if let Some(user) = user.filter(|_| is_checked) {
             let known =
@@ -398,7 +399,8 @@ mod tests {
         let access =
             Access::new(AuthenticationMode::Enforce, LiveSettings::with_throttle(false).into(), None);
         let session = Session::begin("ann", 100);
-        let (id, token) = (&session.key.id, session.token(&key));
+        let id = &session.key.id;
+        let token = session.token(&key);
         let settings = SecurityRows::default();
         for _ in 0..2 {
             assert_eq!(

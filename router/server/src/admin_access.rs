@@ -22,7 +22,8 @@ pub fn requires_auth(listen: SocketAddr) -> bool {
 
 /// The authenticator backed by a client's user cache; `None` on a loopback address.
 pub fn guard(listen: SocketAddr, users: UserSource) -> Option<Guard> {
-    let (queue, delivery) = (Arc::<Queue>::default(), Once::new());
+    let queue = Arc::<Queue>::default();
+    let delivery = Once::new();
     let check = move |visit: &Visit<'_>| {
         let result = authorize(&users, visit);
         if let Some(event) = result.err().and_then(|denied| denial(visit, denied)) {

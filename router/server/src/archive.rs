@@ -110,7 +110,8 @@ impl Archive {
         if let Err(error) = root.keep_token_alive() {
             tracing::warn!("the Vault token will not be renewed: {error}");
         }
-        let (store, mut stop) = (self.new_handle()?.store, self.shared.stop.clone());
+        let store = self.new_handle()?.store;
+        let mut stop = self.shared.stop.clone();
         let thread = apart("archive-keys".to_owned(), move |_| async move {
             let watch = async {
                 let mut backoff = Backoff::new(Duration::from_secs(1), KEYS_INTERVAL_MAX);

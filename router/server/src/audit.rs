@@ -63,7 +63,8 @@ pub async fn deliver(queue: &Queue, client: &Client) -> Duration {
 /// An authenticated user, or the session of a role.
 pub fn identity_of(name: &str, session: Option<&RoleSession>) -> Identity {
     let Some(RoleSession { identity, .. }) = session else { return Identity::user(name) };
-    let (issuer, subject) = (Some(identity.issuer.clone()), Some(identity.subject.clone()));
+    let issuer = Some(identity.issuer.clone());
+    let subject = Some(identity.subject.clone());
     Identity { kind: "AssumedRole".to_owned(), issuer, subject, ..Identity::user(name) }
 }
 
@@ -103,7 +104,8 @@ impl AuditedRequest<'_> {
             }
             return None;
         }
-        let (mut event, parameters) = (self.event(), parameters(body));
+        let mut event = self.event();
+        let parameters = parameters(body);
         add_tables(&mut event, &parameters);
         let bucket = parameters
             .get("S3BucketSource")
@@ -160,7 +162,8 @@ impl AuditedRequest<'_> {
         }
         let is_write = self.operation.class() == Class::WritesItems || self.target.writes.get();
         // The message may quote items.
-        let (tables, code) = (self.target.tables.borrow(), error.map(|(code, _)| code));
+        let tables = self.target.tables.borrow();
+        let code = error.map(|(code, _)| code);
         for (index, table) in tables.iter().enumerate() {
             if selection.includes(&table.name, is_write)
                 && tables[..index].iter().all(|other| other.id != table.id)

@@ -171,7 +171,8 @@ impl WorkerAvailability {
 
     /// Adds the counts to the metrics and to the window containing this Unix time.
     pub fn report(&self, now_s: u64, consumption: &Consumption, windows: &Mutex<Windows>) {
-        let (unknown, tables) = (self.unknown.take(), consumption.take_observed());
+        let unknown = self.unknown.take();
+        let tables = consumption.take_observed();
         if unknown.is_none() && tables.is_empty() {
             return;
         }
@@ -269,7 +270,8 @@ impl<'a> InFlight<'a> {
             observed.count(self.access(), one);
             took.into_iter().for_each(|took| took.add_to(&mut observed.latency.borrow_mut()));
         };
-        let (tables, unopened) = (self.subject.tables.borrow(), self.subject.unopened.borrow());
+        let tables = self.subject.tables.borrow();
+        let unopened = self.subject.unopened.borrow();
         for (index, table) in tables.iter().enumerate() {
             // A batch may name a table by both name and ARN. An index read also opens the base table.
             if !is_hidden(&table.name) && tables[..index].iter().all(|earlier| earlier.id != table.id) {

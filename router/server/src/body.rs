@@ -157,7 +157,8 @@ async fn collect(
     let mut permit = None;
     let mut pace = Pace::new();
     loop {
-        let (began, bytes_before) = (Instant::now(), connection_bytes.get());
+        let began = Instant::now();
+        let bytes_before = connection_bytes.get();
         let data = match timeout(CHECK_INTERVAL, body.frame()).await {
             Ok(None) => break,
             Ok(Some(frame)) => frame.map_err(unreadable)?.into_data().unwrap_or_default(),
@@ -308,7 +309,8 @@ mod tests {
         let account = account(&pool);
         let mut pace = Pace::new();
         pace.record(Duration::from_secs(1), 15 << 20, 0);
-        let (_oldest, waiting) = (pool.permit(1), pool.permit(1));
+        let _oldest = pool.permit(1);
+        let waiting = pool.permit(1);
         assert_eq!(poll_now(waiting.grow_to(1)), None);
         assert!(!pace.must_yield(&account, true));
         for _ in 0..8 {

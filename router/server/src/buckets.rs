@@ -11,7 +11,8 @@ pub const ARCHIVE_DENIED: &str =
 pub async fn reaches_archive(archive: &Archive, bucket: &str, keys: Vec<String>) -> bool {
     let section = &archive.shared.section;
     let Some(bucket) = section.bucket(bucket) else { return false };
-    let (url, cluster) = (section.url.clone(), archive.cluster.to_string());
+    let url = section.url.clone();
+    let cluster = archive.cluster.to_string();
     // A network file system may hang.
     evenkeel_tasks::spawn_blocking(move || overlaps(&url, &cluster, &bucket.url, &keys)).await.unwrap_or(true)
 }
@@ -24,7 +25,8 @@ pub async fn is_missing_directory(archive: &Archive, bucket: &str) -> bool {
 }
 
 fn overlaps(archive_url: &str, cluster: &str, bucket_url: &str, keys: &[String]) -> bool {
-    let (archive, bucket) = (resolve(archive_url), resolve(bucket_url));
+    let archive = resolve(archive_url);
+    let bucket = resolve(bucket_url);
     // Clusters may share a store. Each keeps all its objects in a folder named by its id.
     let is_id = |name: &[u8]| name.len() == cluster.len() && name.iter().all(u8::is_ascii_hexdigit);
     let is_inside = |key: &String| match resolve(&format!("{bucket_url}/{key}")).strip_prefix(&archive) {

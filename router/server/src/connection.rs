@@ -264,7 +264,8 @@ async fn serve_http<A: Handler>(
 
 /// Resolves when shutdown closes idle connections.
 pub async fn closing(stop: &watch::Receiver<bool>) {
-    let (mut seen, mut stop) = (stop.clone(), stop.clone());
+    let mut seen = stop.clone();
+    let mut stop = stop.clone();
     seen.mark_unchanged();
     // Polling this takes a lock that all workers share, so skip it while nothing has changed. Being unconstrained, it
     // always registers its waker.

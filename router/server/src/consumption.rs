@@ -100,7 +100,8 @@ impl Consumption {
     /// Creates a worker's counters. `labelled` is shared by all workers.
     pub fn new(labelled: LabelledTables) -> Consumption {
         let others = Rc::new(TableCounts::of(OTHERS));
-        let (tables, ids) = (RefCell::default(), RefCell::default());
+        let tables = RefCell::default();
+        let ids = RefCell::default();
         Consumption { labelled, tables, ids, others, observed: WorkerAvailability::new() }
     }
 
@@ -334,7 +335,8 @@ mod tests {
     #[test]
     fn per_table_metrics_are_bounded() {
         let labelled = LabelledTables::default();
-        let (consumption, other) = (Consumption::new(labelled.clone()), Consumption::new(labelled));
+        let consumption = Consumption::new(labelled.clone());
+        let other = Consumption::new(labelled);
         let row = |id: u64, name: &str| {
             let mut row = table(None);
             (row.id, row.name) = (TableId(id), name.to_owned());

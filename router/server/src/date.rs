@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn the_date_follows_a_clock_that_is_set_back() {
-        let (date, mut now) = (Date::new(), Instant::now());
+        let date = Date::new();
+        let mut now = Instant::now();
         let mut at = |seconds| {
             now += READ_INTERVAL;
             date.refresh(now, || UNIX_EPOCH + Duration::from_secs(seconds));

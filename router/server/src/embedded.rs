@@ -85,7 +85,8 @@ impl Request {
     }
 
     async fn execute(&self, client: Client, archive: Option<&Archive>) -> Result<Bytes, Failure> {
-        let (throughput, forbidden) = (THROUGHPUT.with(Rc::clone), Cell::new(0));
+        let throughput = THROUGHPUT.with(Rc::clone);
+        let forbidden = Cell::new(0);
         // Item requests return no ARNs, and must not wait for the catalogue. The others report its outage themselves.
         let scope = match self.operation.class() {
             Class::Manages | Class::ReadsSettings => client.scope().await.ok(),

@@ -398,14 +398,17 @@ mod tests {
     /// Pipelines requests with these modes and bodies, with a read ending at `split`. Checks the responses, and returns
     /// the number of writes.
     async fn writes(requests: &[(&str, &str)], split: usize) -> usize {
-        let (mut input, mut expected) = (String::new(), String::new());
+        let mut input = String::new();
+        let mut expected = String::new();
         for (mode, body) in requests {
             input += &post(&format!("Mode: {mode}\r\ncontent-length: {}\r\n", body.len()), body);
             expected += &format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         }
-        let (listener, max_wait) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Duration::from_secs(60));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let max_wait = Duration::from_secs(60);
         let socket = timed(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap(), max_wait);
-        let (echo, (_stop, stopped)) = (Echo::default(), watch::channel(false));
+        let echo = Echo::default();
+        let (_stop, stopped) = watch::channel(false);
         let (first, second) = input.as_bytes().split_at(split);
         let mut stream = tokio::io::join(first.chain(second), &echo);
         let exit =

@@ -23,7 +23,8 @@ const ERROR_PAUSE: Duration = Duration::from_secs(1);
 
 /// Serves calls until the router stops.
 pub async fn serve(front: Rc<Frontend>, stop: watch::Receiver<bool>) {
-    let (mut settings, mut running) = (front.client.watch_security(), TaskSet::default());
+    let mut settings = front.client.watch_security();
+    let mut running = TaskSet::default();
     while !*stop.borrow() {
         let pairings = settings.borrow_and_update().pairings().clone();
         let Some(region) = pairings.name().filter(|_| pairings.peers.values().any(|peer| peer.forwarding))
@@ -73,8 +74,9 @@ async fn execute(front: &Frontend, region: &str, request: &ForwardCall) -> Resul
     let head =
         &Head { method: &Method::POST, uri: &Uri::default(), version: Version::HTTP_11, headers: &headers };
     let id = front.ids.borrow_mut().next();
-    let (body, target, progress) =
-        (&Bytes::from(request.body.clone()), &RequestTarget::default(), Progress::default());
+    let body = &Bytes::from(request.body.clone());
+    let target = &RequestTarget::default();
+    let progress = Progress::default();
     let mut audited =
         AuditedRequest { audit: &front.audit, operation, head, id: &id, address: None, target, progress };
     let result = async {

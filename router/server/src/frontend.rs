@@ -175,7 +175,8 @@ impl Frontend {
         let result = match operation {
             Ok(operation) => {
                 let address = request.origin.address.map(|address| SocketAddr::new(address, 0));
-                let (audit, progress) = (&self.audit, Default::default());
+                let audit = &self.audit;
+                let progress = Default::default();
                 let mut audited =
                     AuditedRequest { audit, operation, head, id, address, target: &subject, progress };
                 let result;
@@ -202,7 +203,8 @@ impl Frontend {
             }
         };
         let answer = ticket.charge_response(answer).await;
-        let (now, bytes) = (Instant::now(), (body.len(), scratch.send.body_or(&answer.body).len()));
+        let now = Instant::now();
+        let bytes = (body.len(), scratch.send.body_or(&answer.body).len());
         let took = Latency::of(now - began);
         self.counts.answered(counted, answer.status, took, bytes);
         // A traced request has a fuller record under the same id.
@@ -210,7 +212,8 @@ impl Frontend {
             counted.filter(|_| self.slow.is_slow(now - received) && request.traced.is_none())
             && let Some(table) = subject.first_table()
         {
-            let (status, took) = (answer.status, now - received);
+            let status = answer.status;
+            let took = now - received;
             self.slow.retain(
                 &self.client,
                 &Answered { head, id, operation, table: &table, status, took },
@@ -237,8 +240,10 @@ impl Frontend {
         peer: &Peer,
         scratch: &mut Scratch,
     ) -> Result<ApiResponse, ApiError> {
-        let (operation, subject) = (audited.operation, audited.target);
-        let (head, traced) = (request.head, request.traced.as_ref());
+        let operation = audited.operation;
+        let subject = audited.target;
+        let head = request.head;
+        let traced = request.traced.as_ref();
         let client = traced.map(|TracedRequest { trace, .. }| {
             trace.note(format_args!("{} has arrived, {} bytes", operation.name(), body.len()));
             self.client.traced(trace.clone())
@@ -263,7 +268,8 @@ impl Frontend {
         let running = pin!(async {
             traced.into_iter().for_each(|traced| traced.trace.note("admitted"));
             ticket::begin_operation(operation.is_read_only());
-            let (known, signed) = (self.scope.get(&self.client), claimed_region(head));
+            let known = self.scope.get(&self.client);
+            let signed = claimed_region(head);
             let region = known.addressed(signed.as_deref(), &self.region);
             let client = audited.begin(&caller, body, client.as_ref().unwrap_or(&self.client)).or(client);
             scope::check_signature(&known, operation, region)?;
@@ -352,7 +358,8 @@ impl Frontend {
     }
 
     fn check_page(&self, head: &Head<'_>) -> Result<(), ForeignPage> {
-        let (is_authenticated, origins) = (self.live.is_enforced(), self.allowed_origins.as_deref());
+        let is_authenticated = self.live.is_enforced();
+        let origins = self.allowed_origins.as_deref();
         // No GET returns a table's data.
         BrowserRule { is_authenticated, origins, is_probe: true }.check(|name| head.values(name))
     }

@@ -24,8 +24,8 @@ pub(crate) mod tests {
 
     pub(crate) fn pem() -> Pem {
         let result = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-        let (certificate, key) =
-            (result.cert.pem().into_bytes(), result.signing_key.serialize_pem().into_bytes());
+        let certificate = result.cert.pem().into_bytes();
+        let key = result.signing_key.serialize_pem().into_bytes();
         Pem { ca: Vec::new(), certificate, key }
     }
 
@@ -57,7 +57,8 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn only_valid_renewed_certificates_apply_to_new_connections() {
-        let (former, renewed) = (pem(), pem());
+        let former = pem();
+        let renewed = pem();
         let https = Https::new(&former, PROTOCOLS).unwrap();
         assert!(handshakes(&https, &connector(&former)).await);
         assert!(!handshakes(&https, &connector(&renewed)).await, "it trusts another one");
@@ -80,7 +81,8 @@ pub(crate) mod tests {
                 .map(|error| StartError::from(error).to_string())
                 .unwrap_or_default()
         };
-        let (good, other) = (pem(), pem());
+        let good = pem();
+        let other = pem();
         assert_eq!(why(&good.certificate, &good.key), "");
         for (error, key) in
             [(why(b"noise", &good.key), "certificate"), (why(&good.certificate, b"noise"), "key")]

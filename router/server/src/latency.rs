@@ -93,7 +93,8 @@ impl LatencyReporter {
 
     pub fn report(&self, latencies: &Latencies) {
         for (index, histogram) in latencies.0.iter().enumerate() {
-            let (operation, snapshot) = (Operation::ALL.get(index), *histogram.borrow());
+            let operation = Operation::ALL.get(index);
+            let snapshot = *histogram.borrow();
             if snapshot.count() == 0 && !operation.is_some_and(|operation| COMMON.contains(operation)) {
                 continue;
             }
@@ -127,7 +128,8 @@ mod tests {
 
     #[test]
     fn one_search_finds_the_bucket_on_every_scale() {
-        let (latencies, histogram) = (Latencies::default(), Histogram::default());
+        let latencies = Latencies::default();
+        let histogram = Histogram::default();
         for ns in BOUNDS.iter().flat_map(|bound| [bound.ns, bound.ns.wrapping_add(1)]) {
             let latency = Latency::of(Duration::from_nanos(ns));
             assert_eq!(latency, Latency::on_each_scale(ns));

@@ -122,8 +122,8 @@ mod tests {
     /// The denial message under these permissions; `None` if allowed.
     fn denied(words: &str, operation: Operation, request: &impl TableAccess) -> Option<String> {
         let rights = Arc::new(Permissions::parse(words.split(' ')).unwrap());
-        let (signer, forbidden) =
-            (Some(Signer { session: None, user: "ann".into(), rights, policies: None }), Cell::new(0));
+        let signer = Some(Signer { session: None, user: "ann".into(), rights, policies: None });
+        let forbidden = Cell::new(0);
         let caller = Caller { origin: Origin::default(), signer, is_enforced: true, forbidden: &forbidden };
         let error = caller.check(operation, "eu-west-1", request).err();
         let warned = Caller { is_enforced: false, ..caller };
@@ -168,7 +168,8 @@ mod tests {
             let body = format!(r#"{{"TableName":"orders","Key":{{"pk":{{"S":"a"}}}}{more}}}"#);
             DeleteItem::parse(body.as_bytes()).unwrap()
         };
-        let (silent, telling) = (delete(""), delete(r#","ReturnValues":"ALL_OLD""#));
+        let silent = delete("");
+        let telling = delete(r#","ReturnValues":"ALL_OLD""#);
         assert_eq!(denied("write", Operation::DeleteItem, &silent), None);
         assert!(
             denied("write", Operation::DeleteItem, &telling).unwrap().ends_with("for the returned values")

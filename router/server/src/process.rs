@@ -134,7 +134,8 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
     let health = Arc::<Health>::default();
     let renewals: Vec<Renewal> = [renewal].into_iter().chain(front_renewal).collect();
     renewals.iter().for_each(|renewal| health.readiness.show(renewal.warning()));
-    let (status, users) = (Arc::new(status_of(&config, http_address)), UserSource::default());
+    let status = Arc::new(status_of(&config, http_address));
+    let users = UserSource::default();
     let guard = config.admin.with_token(admin_access::guard(config.admin.listen, users.clone()))?;
     let admin = Admin {
         metrics,
@@ -145,12 +146,15 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
     };
     let admin = AdminEndpoint::open(config.admin.listen, admin)
         .map_err(listen_error("admin.listen", config.admin.listen))?;
-    let (reporter, archive) = (reporter(&config, http_address), archive(&config, stopped.clone())?);
+    let reporter = reporter(&config, http_address);
+    let archive = archive(&config, stopped.clone())?;
     let overloads = Overloads::new();
     let memory = MemoryBudget::new(config.budget_bytes(), config.http.response_bytes_max);
     let slots = ConnectionSlots::new(config.connections_max(), config.http.idle_timeout(), memory.clone());
-    let (live, windows) = (Arc::new(LiveSettings::new(&config)), Arc::<Mutex<Windows>>::default());
-    let (labelled, activity) = (LabelledTables::default(), Arc::default());
+    let live = Arc::new(LiveSettings::new(&config));
+    let windows = Arc::<Mutex<Windows>>::default();
+    let labelled = LabelledTables::default();
+    let activity = Arc::default();
     let pulse = Arc::new(Liveness::new("worker", config.http.workers, Instant::now()));
     let mut handle = RouterHandle {
         http_address,
@@ -169,8 +173,8 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
         admin,
         _renewals: renewals,
     };
-    let ((report, reports), issuers) =
-        (mpsc::channel(), crate::sts::Issuers::new(&config.authentication.issuers));
+    let (report, reports) = mpsc::channel();
+    let issuers = crate::sts::Issuers::new(&config.authentication.issuers);
     for (index, listener) in listeners.into_iter().enumerate() {
         let worker = Worker {
             index,
@@ -384,7 +388,8 @@ fn identity(config: &RouterConfig, key: Option<Arc<SealingKey>>) -> Result<(Clie
         renewed.trust().loaded(&pem.ca, &pem.certificate);
         Ok(())
     };
-    let (key_file, https) = (key.zip(config.authentication.key_file.clone()), config.http.tls.clone());
+    let key_file = key.zip(config.authentication.key_file.clone());
+    let https = config.http.tls.clone();
     let reload = move |trust: &Trust| {
         if let Some(Ok(certificate)) = https.as_ref().map(|section| std::fs::read(&section.certificate)) {
             trust.describe(|credentials| credentials.https_issuer = Fingerprint::of_issuer(&certificate));

@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn draining_is_final_and_waits_only_after_a_recent_health_check() {
-        let (health, now) = (Health::default(), Instant::now());
+        let health = Health::default();
+        let now = Instant::now();
         assert_eq!(Health::default().drain(now), Duration::ZERO);
         health.record(Ok(()));
         assert!(health.check(now));

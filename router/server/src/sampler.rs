@@ -163,11 +163,14 @@ impl Backlog {
 /// Sends a sample after each interval, also an idle one. One worker runs this.
 pub async fn run(front: Rc<Frontend>, name: String, activity: Arc<Mutex<Activity>>) {
     let source = Source::Router(name, RandomState::new().hash_one(()));
-    let (writer, backlog) = (Rc::<SampleWriter>::default(), Rc::<Backlog>::default());
-    let (mut sampled_at, mut stream_lags) = (Instant::now() + PHASE, StreamLags::default());
+    let writer = Rc::<SampleWriter>::default();
+    let backlog = Rc::<Backlog>::default();
+    let mut sampled_at = Instant::now() + PHASE;
+    let mut stream_lags = StreamLags::default();
     let mut ticks = interval_at((sampled_at + INTERVAL).into(), INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (mut missing_retries, lost) = (MissingRetries::default(), LOST.register_counter(Vec::new()));
+    let mut missing_retries = MissingRetries::default();
+    let lost = LOST.register_counter(Vec::new());
     for sequence in 0.. {
         ticks.tick().await;
         let span = sampled_at.elapsed();
@@ -181,7 +184,9 @@ pub async fn run(front: Rc<Frontend>, name: String, activity: Arc<Mutex<Activity
         detail.issuers_without_keys = front.issuers.without_keys();
         let summary = Sample::new(&source, sequence, span, summary);
         let detail = Sample::encode(&source, sequence, span, detail);
-        let (front, writer, backlog) = (front.clone(), writer.clone(), backlog.clone());
+        let front = front.clone();
+        let writer = writer.clone();
+        let backlog = backlog.clone();
         // An attempt that times out must not delay the next sample.
         evenkeel_tasks::spawn_local(async move {
             let send = async |summary, detail| writer.send(&front.client, summary, detail).await;
@@ -196,7 +201,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_newest_undelivered_samples_are_sent_later_with_their_delay() {
-        let (backlog, stored, began) = (Backlog::default(), RefCell::new(Vec::new()), Instant::now());
+        let backlog = Backlog::default();
+        let stored = RefCell::new(Vec::new());
+        let began = Instant::now();
         // The path returns for ten samples, fails again, and then stays.
         for (sequence, stored_max) in (0..500).map(|sequence| (sequence, 0)).chain([(500, 10), (501, 1000)]) {
             let send = async |summary: String, _| {

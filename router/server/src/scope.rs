@@ -19,7 +19,8 @@ pub struct KnownScope(RefCell<(Arc<SecurityRows>, Rc<Scope>)>);
 
 impl KnownScope {
     pub fn get(&self, client: &Client) -> Rc<Scope> {
-        let ((rows, scope), latest) = (&mut *self.0.borrow_mut(), client.known_security());
+        let (rows, scope) = &mut *self.0.borrow_mut();
+        let latest = client.known_security();
         if !Arc::ptr_eq(rows, &latest) {
             (*scope, *rows) = (Rc::new(Scope::from_rows(&latest)), latest);
         }

@@ -185,7 +185,8 @@ impl StsCall<'_> {
     ) -> Result<(Arc<CompiledRole>, WebIdentity), StsError> {
         let Frontend { access, client, .. } = self.front;
         let context = Context { now_s: self.now_s.unsigned_abs(), origin: self.origin, ..Context::default() };
-        let (passed, audiences) = (claims.session_tags()?, claims.audiences());
+        let passed = claims.session_tags()?;
+        let audiences = claims.audiences();
         let actions = &[ASSUME_ROLE, TAG_SESSION][..if passed.is_empty() { 1 } else { 2 }];
         let decide = || {
             let policies = access.policies(client)?;
@@ -202,7 +203,10 @@ impl StsCall<'_> {
             .await
             .map_err(|_| StsError::new("ServiceUnavailable", "Roles cannot be read; retry shortly"))?;
         decide().ok_or_else(|| {
-            let (actions, role, issuer, subject) = (actions.join(" and "), &request.role, &claims.iss, &claims.sub);
+            let actions = actions.join(" and ");
+            let role = &request.role;
+            let issuer = &claims.iss;
+            let subject = &claims.sub;
             let text = format!(
                 "Not authorized to perform {actions}: {role} does not exist, or does not trust issuer {issuer}, \
                  audience {audiences:?} and subject {subject:?}"
@@ -244,7 +248,8 @@ impl<'a> AssumeRole<'a> {
         let role = role.filter(|name| is_user_name(name));
         let role =
             role.ok_or_else(|| invalid(format!("RoleArn must be arn:aws:iam::{ACCOUNT}:role/NAME")))?;
-        let (session_name, token) = (get("RoleSessionName"), get("WebIdentityToken"));
+        let session_name = get("RoleSessionName");
+        let token = get("WebIdentityToken");
         if session_name.len() < 2 || !is_user_name(session_name) {
             return Err(invalid(
                 "RoleSessionName must have 2 to 64 characters from a-z, A-Z, 0-9 and +=,.@_-",

@@ -170,7 +170,8 @@ impl Throughput {
         units: Units,
         now: Instant,
     ) -> Result<Charge<'a>, Error> {
-        let (counts, throttles) = (self.consumption.of(table), self.live.throttles());
+        let counts = self.consumption.of(table);
+        let throttles = self.live.throttles();
         if throttles && !self.try_take(table, access, units, now) {
             // The bucket may have refilled since.
             match self.take_share(table, access, units, Instant::now()) {
@@ -278,7 +279,8 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_read_costs_what_was_read_and_nothing_if_it_fails() {
-        let (throughput, table) = (throughput(true), table(None));
+        let throughput = throughput(true);
+        let table = table(None);
         let failed = || Err(Error::unavailable(String::new()));
         let cases = [(true, Ok(0), 2), (true, Ok(4097), 4), (false, Ok(4097), 2), (true, failed(), 0)];
         let mut expected = 0;
@@ -311,7 +313,8 @@ pub(crate) mod tests {
             (false, Err(Error::refused(Some(Cause::KeyRangeThroughput), message())), 0),
         ];
         for (may_be_retry, result, units) in cases {
-            let (throughput, table) = (throughput(true), table(None));
+            let throughput = throughput(true);
+            let table = table(None);
             let label = format!("{may_be_retry} {result:?}");
             let _ = throughput.write(&table, Instant::now(), 3000, may_be_retry, ready(result)).await;
             assert_eq!(
@@ -358,7 +361,8 @@ pub(crate) mod tests {
             let mut table = table(None);
             table.settings.on_demand_max.write_units = Some(10);
             let throughput = throughput(throttles);
-            let (mut done, written) = (0, charged(Some(100_000)));
+            let mut done = 0;
+            let written = charged(Some(100_000));
             for _ in 0..5 {
                 let writing = ready(Ok(written.clone()));
                 match throughput.write(&table, throughput.started, 0, false, writing).await {

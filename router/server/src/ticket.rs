@@ -327,7 +327,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_dead_request_is_dropped_unless_it_may_have_had_an_effect() {
-        let (resources, body) = (resources(), Bytes::from(vec![b' '; LARGE]));
+        let resources = resources();
+        let body = Bytes::from(vec![b' '; LARGE]);
         let finishes = async |age: Duration, has_closed: bool, is_read_only: bool, is_parsed: bool| {
             let request = Box::pin(async {
                 begin_operation(is_read_only);

@@ -79,7 +79,8 @@ impl TraceSampler {
     /// Stores the router's part of the trace in the cluster.
     pub fn keep(&self, client: &Client, traced: TracedRequest) {
         let Some(trace) = traced.kept() else { return };
-        let (client, name) = (client.clone(), self.name.clone());
+        let client = client.clone();
+        let name = self.name.clone();
         evenkeel_tasks::spawn_local(async move {
             if let Err(error) = client.keep_trace(&trace, &name).await {
                 tracing::debug!(%error, "cannot store a request trace");
@@ -95,7 +96,8 @@ mod tests {
 
     #[test]
     fn requested_and_sampled_traces_are_rate_limited() {
-        let (asks, silent) = (post([(TRACE_HEADER, "1")]), post([]));
+        let asks = post([(TRACE_HEADER, "1")]);
+        let silent = post([]);
         let now = Instant::now();
         let count = |tracer: &TraceSampler, headers, count: u32, at: Instant| {
             (0..count).filter(|_| tracer.begin(headers, &[b'A'; request_id::LENGTH], at).is_some()).count()

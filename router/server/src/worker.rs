@@ -146,13 +146,15 @@ impl Worker {
                 self.health.readiness.set(Err(reason));
             }
         };
-        let (listener, handler) =
-            (TcpListener::from_std(self.listener.try_clone()?)?, Rc::<Starting>::default());
-        let ((connected, closing), (drained, _)) = (watch::channel(false), tokio::sync::mpsc::channel(1));
+        let listener = TcpListener::from_std(self.listener.try_clone()?)?;
+        let handler = Rc::<Starting>::default();
+        let (connected, closing) = watch::channel(false);
+        let (drained, _) = tokio::sync::mpsc::channel(1);
         let rejecting = async {
             tokio::time::sleep(BACKLOG_WAIT_MAX).await;
             accept(listener, self.stop.clone(), |stream| {
-                let (https, slots) = (self.https.clone(), self.slots.clone());
+                let https = self.https.clone();
+                let slots = self.slots.clone();
                 evenkeel_tasks::spawn_local(connection::serve(
                     stream,
                     https,
@@ -218,7 +220,8 @@ impl Worker {
         evenkeel_tasks::spawn_local(run_audit(front.clone()));
         if let Some(reporter) = self.reporter.clone() {
             evenkeel_tasks::spawn_local(sampler::run(front.clone(), reporter.name.clone(), self.activity));
-            let (front, windows) = (front.clone(), self.windows.clone());
+            let front = front.clone();
+            let windows = self.windows.clone();
             evenkeel_tasks::spawn_local(async move { front.client.tell_windows(&windows, &reporter).await });
         }
         if self.index == 0 {
@@ -228,7 +231,9 @@ impl Worker {
                 }
             }
             evenkeel_tasks::spawn_local(forwarded_calls::serve(front.clone(), self.stop.clone()));
-            let (front, https, mut stop) = (front.clone(), self.https.clone(), self.stop.clone());
+            let front = front.clone();
+            let https = self.https.clone();
+            let mut stop = self.stop.clone();
             probe_once(&front.health, &front.client, &front.access, https.as_ref()).await;
             evenkeel_tasks::spawn_local(async move {
                 tokio::select! {
@@ -240,8 +245,11 @@ impl Worker {
         ready(Ok(front.client.clone()));
         let (drained, mut all_drained) = tokio::sync::mpsc::channel::<()>(1);
         accept(listener, self.stop.clone(), |stream| {
-            let (https, front, slots) = (self.https.clone(), front.clone(), self.slots.clone());
-            let (stop, drained) = (self.stop.clone(), drained.clone());
+            let https = self.https.clone();
+            let front = front.clone();
+            let slots = self.slots.clone();
+            let stop = self.stop.clone();
+            let drained = drained.clone();
             evenkeel_tasks::spawn_local(connection::serve(stream, https, front, slots, stop, drained));
         })
         .await;

@@ -203,7 +203,9 @@ pub(crate) fn check_size(json: &str) -> Result<(), Unreadable> {
     if json.len() <= MARKS_MAX {
         return Ok(());
     }
-    let (mut marks, mut string_start, mut bytes) = (0, None, json.bytes().enumerate());
+    let mut marks = 0;
+    let mut string_start = None;
+    let mut bytes = json.bytes().enumerate();
     while let Some((at, byte)) = bytes.next() {
         match byte {
             b'"' => match string_start.take() {
@@ -483,7 +485,8 @@ fn checked_key(attributes: &Attributes, schema: &KeySchema) -> Result<Vec<u8>, L
         let name = key.name.clone();
         let Some(value) = attributes.get(&key.name) else { return Err(LineError::KeyMissing { name }) };
         if value.type_name() != key.key_type.name() {
-            let (found, wanted) = (value.type_name(), key.key_type.name());
+            let found = value.type_name();
+            let wanted = key.key_type.name();
             return Err(LineError::KeyType { name, found, wanted });
         }
         let bytes = value.size_bytes();

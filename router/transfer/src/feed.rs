@@ -181,7 +181,8 @@ impl Feed {
             }
             Err(error) => return Err(failed(None, error)),
         };
-        let (mut found, mut has_decimal_points) = (0, None);
+        let mut found = 0;
+        let mut has_decimal_points = None;
         while let Some(mut record) =
             records.next_record(&self.schema).map_err(|error| failed(Some(records.line()), error))?
         {
@@ -241,7 +242,8 @@ impl Feed {
     /// Adds the attributes that a file's folders name, unless the item has them.
     fn with_partition(&self, mut change: Change, values: &[(String, String)]) -> Result<Change, String> {
         let Some(item) = change.item.take() else { return Ok(change) };
-        let (mut attributes, declared) = (item.into_vec(), self.declared());
+        let mut attributes = item.into_vec();
+        let declared = self.declared();
         for (name, text) in values {
             if attributes.iter().all(|attribute| attribute.name != *name) {
                 let key = declared.iter().find(|key| key.name == *name);

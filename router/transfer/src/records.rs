@@ -380,7 +380,8 @@ fn other_format(text: &[u8]) -> Option<NotationError> {
         return Some(NotationError::Archive);
     }
     let mut lines = text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
-    let (first, second) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let first = lines.next().unwrap_or_default();
+    let second = lines.next().unwrap_or_default();
     let as_text = first.contains(&b'\t') && second == b"ITEMS";
     let as_table = first.starts_with(b"---") && second.starts_with(b"|");
     let as_yaml =
@@ -396,7 +397,8 @@ fn with_given_spelling(
     declared: &[&KeyAttribute],
     typed: &[Column],
 ) -> (Vec<String>, Vec<String>) {
-    let (mut names, mut warnings) = (header.names.clone(), Vec::new());
+    let mut names = header.names.clone();
+    let mut warnings = Vec::new();
     for key in keys {
         if let Some((at, found)) = header.column_of(key).filter(|(_, found)| !keys.contains(found)) {
             names[at] = names[at].replacen(found, key, 1);
@@ -424,7 +426,8 @@ fn columns(
     suffixes: &Suffixes<'_>,
     typed: &[Column],
 ) -> Result<Vec<Column>, NotationError> {
-    let (mut columns, mut names) = (Vec::with_capacity(header.len()), HashSet::new());
+    let mut columns = Vec::with_capacity(header.len());
+    let mut names = HashSet::new();
     for name in header {
         let (name, stated) = suffixes.split(name);
         if !name.is_empty() && !names.insert(name) {

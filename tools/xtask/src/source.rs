@@ -21,6 +21,8 @@ pub struct Outline {
     pub includes: Vec<(usize, Option<String>)>,
     /// The lines that name one of serde_json's parsers.
     pub json_parsers: Vec<usize>,
+    /// The line of each statement of the form `let (a, b) = (x, y);`.
+    pub tuple_bindings: Vec<usize>,
     /// The names at the head of a path or of a `use`.
     pub roots: BTreeSet<String>,
 }
@@ -46,6 +48,11 @@ impl Outline {
                         self.roots.insert(name.to_string());
                     } else if let Some(Group(body)) = item_end(rest) {
                         self.functions.push((name.to_string(), line(&tokens[at])..=body.span().end().line));
+                    }
+                }
+                [Ident(word), rest @ ..] if word == "let" => {
+                    if binds_tuple_literal(rest) {
+                        self.tuple_bindings.push(line(&tokens[at]));
                     }
                 }
                 [Ident(name), bang, Group(arguments), ..] if is(bang, '!') => {
@@ -108,6 +115,23 @@ fn item_end(tokens: &[TokenTree]) -> Option<&TokenTree> {
         _ => is(token, ';'),
     };
     tokens.iter().enumerate().find(is_end).map(|(_, token)| token)
+}
+
+/// Whether what follows `let` takes apart a tuple that it has just built. A `let … else` tests several values at once.
+fn binds_tuple_literal(tokens: &[TokenTree]) -> bool {
+    let (pattern, value) = match tokens {
+        [pattern, equals, value, end, ..] if is(equals, '=') && is(end, ';') => (pattern, value),
+        [pattern, colon, _, equals, value, end, ..] if is(colon, ':') && is(equals, '=') && is(end, ';') => {
+            (pattern, value)
+        }
+        _ => return false,
+    };
+    is_tuple(pattern) && is_tuple(value)
+}
+
+fn is_tuple(token: &TokenTree) -> bool {
+    let Group(group) = token else { return false };
+    group.delimiter() == Delimiter::Parenthesis && group.stream().into_iter().any(|token| is(&token, ','))
 }
 
 /// Whether what follows `serde_json::` is a parser, or may import one.

@@ -1,7 +1,7 @@
 //! `cargo xtask tidy`: textual checks of the repository.
 //!
 //! Checks module docs, file and function lengths (excluding tests), markers of unfinished work, machine-specific paths
-//! and hosts, and how servers parse JSON. Soft length limits warn; hard limits fail.
+//! and hosts, how servers parse JSON, and statements that bind several values. Soft length limits warn; hard limits fail.
 
 use std::path::Path;
 
@@ -71,6 +71,8 @@ enum FindingKind {
     SkippedTest,
     #[error("servers parse JSON only through `evenkeel_json`, which bounds its depth and size")]
     UnboundedJson,
+    #[error("bind each value in a statement of its own")]
+    TupleBinding,
 }
 
 impl Finding {
@@ -172,6 +174,11 @@ fn examine_code(
     }
     if !is_test_file(path) {
         lengths(lines, outline, add);
+    }
+    if path.starts_with("node/") || path.starts_with("router/") {
+        for &line in &outline.tuple_bindings {
+            add(line, FindingKind::TupleBinding);
+        }
     }
     if is_server_file(path) {
         for line in
@@ -282,6 +289,23 @@ mod tests {
             assert_eq!(messages("router/a/src/b.rs", &text), [format!("2: {}", FindingKind::UnboundedJson)]);
             assert!(messages("router/a/src/b/tests.rs", &text).is_empty());
             assert!(messages("node/json/src/b.rs", &text).is_empty());
+        }
+    }
+
+    #[test]
+    fn nodes_and_routers_bind_one_value_per_statement() {
+        let count =
+            |path: &str, code: &str| messages(path, &format!("//! Why.\nfn f() {{ {code} }}\n")).len();
+        for code in ["let (a, mut b) = (x(), 2);", "let (a, b): (u8, u8) = (1, 2);"] {
+            assert_eq!(
+                ["node/a.rs", "router/tests/a.rs", "tools/a.rs"].map(|path| count(path, code)),
+                [1, 1, 0]
+            );
+        }
+        for code in
+            ["let (a, b) = pair();", "let pair = (x, y);", "let (Some(a), Some(b)) = (x, y) else { return };"]
+        {
+            assert_eq!(count("node/a.rs", code), 0, "{code}");
         }
     }
 

@@ -86,7 +86,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             runtime,
             settings,
         });
-        let (waiters, snapshots) = (Waiters::new(context.clone()), Snapshots::new(context.clone()));
+        let waiters = Waiters::new(context.clone());
+        let snapshots = Snapshots::new(context.clone());
         let uploader = Uploader::new(context.clone(), waiters.clone(), snapshots.clone());
         let repairs = Repairs::new(context.clone(), waiters.clone(), snapshots.clone());
         let verifications =

@@ -119,7 +119,8 @@ impl<R: Runtime> Collector<R> {
 
     fn take_entry(&mut self, frame: u64, record: &RecordView<'_>, info: PartitionInfo) {
         let header = &record.header;
-        let (id, keeps) = (header.partition, info.keeps == Buffering::Records);
+        let id = header.partition;
+        let keeps = info.keeps == Buffering::Records;
         if info.keeps == Buffering::Nothing {
             return;
         }
@@ -174,7 +175,8 @@ impl<R: Runtime> Collector<R> {
     /// Closes the parent's run and starts the children's after its last entry. Idle children are processed too, because
     /// the archive must record their parent.
     fn split(&mut self, frame: u64, record: &RecordView<'_>, end: Position) {
-        let (id, now_ns) = (record.header.partition, self.runtime.now_ns());
+        let id = record.header.partition;
+        let now_ns = self.runtime.now_ns();
         let children =
             read_split(record.payload).map(|(_, children)| children.map(|child| row_of(child.meta)));
         let children: Vec<_> = children.into_iter().flatten().flatten().collect();

@@ -94,7 +94,8 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
 
     /// The time that a sample may close. Closing a time of a clock that has jumped would move the partition into the future.
     pub(crate) fn closable_time(&self) -> Timestamp {
-        let (now_ns, wall_ns) = (self.runtime.now_ns(), self.shard.wall_ns());
+        let now_ns = self.runtime.now_ns();
+        let wall_ns = self.shard.wall_ns();
         let trusted_ns =
             self.trusted_clocks_ns.get().map(|(then_ns, then_wall_ns)| then_wall_ns + (now_ns - then_ns));
         let wall_ns = trusted_ns.map_or(wall_ns, |trusted_ns| trusted_ns.min(wall_ns));
@@ -132,7 +133,8 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
 
     /// The restore target for a partition's key range. Child partitions may share objects with others.
     pub(crate) fn wanted(&self, row: &PartitionRow, until: RebuildLimit) -> RebuildRequest {
-        let (lower, upper) = (row.lower.clone(), row.upper.clone());
+        let lower = row.lower.clone();
+        let upper = row.upper.clone();
         RebuildRequest { lower, upper, ..RebuildRequest::all(self.folder(row.table, row.id), until) }
     }
 

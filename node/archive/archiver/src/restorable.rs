@@ -73,7 +73,8 @@ impl RestorableTimes {
         context: &ArchiveContext<D, R>,
         urgent_tables: &[TableId],
     ) -> Vec<UrgentUpload> {
-        let (time, mut led) = (context.closable_time(), context.shard.partitions());
+        let time = context.closable_time();
+        let mut led = context.shard.partitions();
         led.retain(|partition| partition.tenure().is_some());
         let is_led = |id| {
             context.engine.generation(id).is_some_and(|generation| context.led_here(id, generation).is_some())
@@ -83,7 +84,8 @@ impl RestorableTimes {
             context.runtime.yield_if_due().await;
             let closed =
                 context.runtime.within(SAMPLE_TIMEOUT, partition.watermark(time)).await.and_then(Result::ok);
-            let (row, version) = (partition.row(), partition.members_version());
+            let row = partition.row();
+            let version = partition.members_version();
             let archived = context.log.borrow().known(row.id).map(|known| known.slot);
             let mut all = self.0.borrow_mut();
             let progress = all.entry(row.id).or_default();
@@ -105,7 +107,9 @@ impl RestorableTimes {
         &self,
         context: &ArchiveContext<D, R>,
     ) -> (Vec<(PartitionId, u64)>, Vec<PartitionId>) {
-        let (log, mut times, mut handovers) = (context.log.borrow(), Vec::new(), Vec::new());
+        let log = context.log.borrow();
+        let mut times = Vec::new();
+        let mut handovers = Vec::new();
         let counts_handovers = !context.runtime.mutant_enabled(mutants::HANDOVER_IGNORED);
         for (&id, progress) in self.0.borrow_mut().iter_mut() {
             log.known(id).into_iter().for_each(|known| progress.confirm(known.slot));

@@ -150,11 +150,15 @@ impl<D: Disk, R: Runtime> Loads<D, R> {
             loads.remove(&id);
             return ended.map_err(failed);
         }
-        let (now_ns, is_new) = (self.context.runtime.now_ns(), !loads.contains_key(&id));
+        let now_ns = self.context.runtime.now_ns();
+        let is_new = !loads.contains_key(&id);
         let load = loads.entry(id).or_default();
         load.ordered_ns.set(now_ns);
         if is_new {
-            let (this, load, row, source) = (Rc::clone(self), Rc::clone(load), row.to_vec(), *source);
+            let this = Rc::clone(self);
+            let load = Rc::clone(load);
+            let row = row.to_vec();
+            let source = *source;
             self.context.spawn(async move {
                 match this.load(&row, &partition, &source, &load).await {
                     // A later command starts over.
@@ -177,7 +181,8 @@ impl<D: Disk, R: Runtime> Loads<D, R> {
         load: &Load,
     ) -> Result<(), RestoreError> {
         let mut wanted = RebuildRequest::of(source, &partition.lower, partition.upper.as_deref());
-        let (mut failing_since_ns, mut corrupt) = (None, None);
+        let mut failing_since_ns = None;
+        let mut corrupt = None;
         let retry = self.context.shard.health().retry(Job::Archive, None);
         loop {
             let Err(error) = self.load_once(row, &wanted, load).await else {
@@ -236,7 +241,8 @@ impl<D: Disk, R: Runtime> Loads<D, R> {
         }
         let (row, local_indexes) = split_row(row)?;
         let mut items = Some(self.context.store_proxy.rebuild(wanted).items());
-        let (fault, is_faulty) = (RefCell::new(None), Notify::new());
+        let fault = RefCell::new(None);
+        let is_faulty = Notify::new();
         // Only a successful rebuild may signal the end of the items.
         let fail = async |error: RestoreError| {
             fault.replace(Some(error));

@@ -117,7 +117,8 @@ mod tests {
 
     fn link(partition: PartitionId, slot: u64, time: u64) -> (Folder, LogName) {
         let folder = Folder { cluster: ClusterId(1), table: TableId(1), partition };
-        let (slot, time) = (Slot(slot), Timestamp(time));
+        let slot = Slot(slot);
+        let time = Timestamp(time);
         (folder, LogName { last: slot, first: slot, time, before: 0, after: 0, is_end: false, key: None })
     }
 
@@ -136,7 +137,8 @@ mod tests {
     #[test]
     fn a_child_gets_its_own_snapshot_a_day_after_the_split() {
         const CHILD: PartitionId = PartitionId(2);
-        let (of_parent, own) = (link(PARENT, 1, 5), link(CHILD, 2, 9));
+        let of_parent = link(PARENT, 1, 5);
+        let own = link(CHILD, 2, 9);
         let day_ns = CHILD_SNAPSHOT_AGE.as_nanos() as u64;
         let logs = LogsToReplay::default();
         let are_stale = |chain: &[(Folder, LogName)], wall_ns| {
@@ -155,7 +157,8 @@ mod tests {
 
     #[test]
     fn each_split_halves_the_share_of_earlier_logs() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let store = MemoryObjects::new(runtime.clone(), 1);
         let shares = runtime.block_on(&disk, async {
             let mut shares = Vec::new();

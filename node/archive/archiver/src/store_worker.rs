@@ -61,7 +61,8 @@ impl StoreWorker {
                 tracing::warn!("cannot delete temporary files of earlier rebuilds: {error}");
             }
             while let Some(request) = requests.recv().await {
-                let (handler, shared) = (Rc::clone(&handler), Arc::clone(&shared));
+                let handler = Rc::clone(&handler);
+                let shared = Arc::clone(&shared);
                 runtime.spawn(async move {
                     unless(shared.closing.closed(), handler.serve(request)).await;
                 });
@@ -213,7 +214,8 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
             || found.chain.len() as u64 >= SNAPSHOT_OVERDUE_FACTOR * SNAPSHOT_LOG_OBJECTS;
         let cpu_percent = if is_overdue { FULL_PERCENT } else { self.limits.background_cpu_percent };
         let generation = self.generation(&found, wanted.folder).await?;
-        let (folder, end) = (wanted.folder, found.end);
+        let folder = wanted.folder;
+        let end = found.end;
         // Fix the snapshot's slot, since the archive may grow meanwhile.
         let mut wanted = RebuildRequest { until: RebuildLimit::Slot(end.slot), ..wanted };
         loop {
@@ -328,13 +330,15 @@ mod tests {
 
     #[test]
     fn cores_reach_the_store_and_closing_cancels_pending_requests() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let store = MemoryObjects::new(runtime.clone(), 1);
         let scratch = MemoryObjects::new(runtime.clone(), 2);
         runtime.block_on(&disk, scratch.put("left/behind", Bytes::new())).unwrap();
         let (store_proxy, runner) = store_proxy(ClusterId(1), StoreLimits::default());
         let ended = Rc::new(Cell::new(false));
-        let (run, end) = (runner.run(store.clone(), scratch.clone(), runtime.clone()), ended.clone());
+        let run = runner.run(store.clone(), scratch.clone(), runtime.clone());
+        let end = ended.clone();
         runtime.spawn(async move {
             run.await;
             end.set(true);
@@ -348,7 +352,9 @@ mod tests {
         assert!(scratch.names().is_empty());
 
         store.set_faults(StoreFaults { latency_ns: 3_600_000_000_000, ..StoreFaults::default() });
-        let (client, closer, clock) = (store_proxy.clone(), store_proxy.clone(), runtime.clone());
+        let client = store_proxy.clone();
+        let closer = store_proxy.clone();
+        let clock = runtime.clone();
         runtime.spawn(async move {
             clock.sleep(Duration::from_secs(5)).await;
             closer.close();
@@ -364,7 +370,8 @@ mod tests {
     fn background_rebuilds_run_few_at_a_time_and_delay_no_restore_or_upload() {
         const LATENCY_NS: u64 = 1_000_000_000;
         for (shards, expected) in [(1, 1), (64, 2)] {
-            let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+            let runtime = TestRuntime::new(1);
+            let disk = MemoryDisk::automatic();
             let store = MemoryObjects::new(runtime.clone(), 1);
             store.set_faults(StoreFaults { latency_ns: LATENCY_NS, ..StoreFaults::default() });
             let (store_proxy, runner) = store_proxy(ClusterId(1), StoreLimits::for_shards(shards));
@@ -380,7 +387,8 @@ mod tests {
             let alone_ns = restore_ns();
             let lists_before = store.calls().lists;
             for _ in 0..50 {
-                let (snapshots, comparisons) = (store_proxy.clone(), store_proxy.clone());
+                let snapshots = store_proxy.clone();
+                let comparisons = store_proxy.clone();
                 runtime.spawn(async move { drop(snapshots.extend(wanted(), u64::MAX).await) });
                 runtime.spawn(async move { drop(comparisons.hash_in_background(wanted()).await) });
             }
@@ -396,11 +404,13 @@ mod tests {
 
     #[test]
     fn a_prefixed_store_is_isolated() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let store = MemoryObjects::new(runtime.clone(), 1);
         let scoped = |folder: &str| PrefixedStore { store: store.clone(), folder: folder.to_owned() };
         runtime.block_on(&disk, async {
-            let (one, other) = (scoped("1/"), scoped("12/"));
+            let one = scoped("1/");
+            let other = scoped("12/");
             for name in ["a/1", "a/2", "b"] {
                 one.put(name, Bytes::new()).await.unwrap();
                 other.put(name, Bytes::new()).await.unwrap();

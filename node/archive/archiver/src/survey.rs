@@ -152,7 +152,8 @@ impl<D: Disk, R: Runtime> Surveys<D, R> {
 
     /// Starts the uploads that may fill holes, and returns those holes.
     fn search(&self, holes: &[(ArchiveHole, HoleSearch)]) -> Vec<ArchiveHole> {
-        let (end, earlier) = (self.context.engine.wal().next_frame(), self.horizons.take());
+        let end = self.context.engine.wal().next_frame();
+        let earlier = self.horizons.take();
         let horizons: SortedMap<ArchiveHole, u64> =
             holes.iter().map(|(hole, _)| (*hole, earlier.get(hole).copied().unwrap_or(end))).collect();
         if horizons.is_empty() {
@@ -165,7 +166,8 @@ impl<D: Disk, R: Runtime> Surveys<D, R> {
         let waiting: BTreeSet<PartitionId> = horizons.keys().map(|hole| hole.partition).collect_by_insert();
         let mut runs = self.uploader.unsent_runs();
         runs.retain(|run| run.is_over || waiting.contains(&run.partition));
-        let (mut held, mut wanted) = (Vec::new(), BTreeSet::new());
+        let mut held = Vec::new();
+        let mut wanted = BTreeSet::new();
         for (hole, &horizon) in &horizons {
             let fillers: Vec<PartitionId> =
                 runs.iter().filter(|run| run.may_fill(hole)).map(|run| run.partition).collect();

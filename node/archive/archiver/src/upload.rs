@@ -291,7 +291,8 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         mut log_run: LogRun,
         settled: Result<UploadDecision, RebuildError>,
     ) {
-        let (id, generation) = (log_run.partition, log_run.generation);
+        let id = log_run.partition;
+        let generation = log_run.generation;
         self.context.shard.health().record(Job::Archive, id, &settled);
         log_run.is_wanted = false;
         match settled {
@@ -336,7 +337,8 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     /// Handles a hole before a run. Other shards may still upload the missing entries, and the control plane searches for
     /// them. If none has them, the leader restarts the archive from its own content.
     fn handle_hole(self: &Rc<Self>, mut log_run: LogRun, slot: Slot, is_unarchived: bool) {
-        let (now_ns, every_ns) = (self.context.runtime.now_ns(), self.context.every_ns());
+        let now_ns = self.context.runtime.now_ns();
+        let every_ns = self.context.every_ns();
         // If the hole has moved, its holder has uploaded since the search, and another may have the rest.
         let hole = log_run.hole.filter(|hole| hole.slot == slot);
         let hole = log_run.hole.insert(hole.unwrap_or(Hole { slot, since_ns: now_ns, is_unheld: false }));
@@ -347,7 +349,8 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         let hole = *hole;
         // Entries that this core has yet to upload are not lost, however long that takes.
         let is_late = !log_run.awaits_parent && now_ns >= hole.since_ns + self.context.hole_timeout_ns();
-        let (id, generation) = (log_run.partition, log_run.generation);
+        let id = log_run.partition;
+        let generation = log_run.generation;
         if let Some(partition) = self.context.led_here(id, generation) {
             if is_late || hole.is_unheld {
                 self.snapshots.start_local(id, generation, LostInterval::Missing(slot));
@@ -476,7 +479,8 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         behind: Position,
         records: &[u8],
     ) -> Result<Position, ObjectError> {
-        let (mut at, mut rest) = (behind, records);
+        let mut at = behind;
+        let mut rest = records;
         if at.slot > Slot(0) && self.context.runtime.mutant_enabled(mutants::ENTRY_LEFT_OUT) {
             (at, rest) = split_first(rest);
             self.context.log.borrow_mut().record_archived(folder.partition, at);

@@ -245,7 +245,8 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         let begun = ReferenceCompared { number: last.number + 1, ..ReferenceCompared::default() };
         compared.insert(id, begun.clone());
         drop(compared);
-        let (verifications, partition) = (Rc::clone(self), Rc::clone(partition));
+        let verifications = Rc::clone(self);
+        let partition = Rc::clone(partition);
         self.context.spawn(attributed(id, Activity::Archive, async move {
             let failure = verifications.compare(&partition).await.err().map(|error| error.to_string());
             verifications.note(id, |compared| (compared.is_over, compared.failure) = (true, failure));
@@ -290,7 +291,8 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         wanted: &RebuildRequest,
     ) -> Result<(), SnapshotError> {
         let mut archived = self.context.store_proxy.rebuild(wanted.clone()).items();
-        let (mut here, mut there) = (content.next(&self.context).await?, archived.next().await);
+        let mut here = content.next(&self.context).await?;
+        let mut there = archived.next().await;
         let mut found = DifferingRanges::default();
         loop {
             let order = match (&here, &there) {

@@ -189,8 +189,8 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
             led_here.map(|partition| (self.context.engine.applied(partition.row().id), partition)).collect();
         // A WAL failure stops the shard, including this task.
         let _ = self.context.engine.until_written().await;
-        let (frame, until_ns) =
-            (self.context.engine.wal().next_frame(), self.context.runtime.now_ns() + REQUESTED_NS);
+        let frame = self.context.engine.wal().next_frame();
+        let until_ns = self.context.runtime.now_ns() + REQUESTED_NS;
         for (applied, partition) in led_here {
             let row = partition.row();
             let waiter = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };

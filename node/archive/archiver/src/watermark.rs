@@ -116,8 +116,10 @@ impl Watermarks {
         let fields = body.split_first_chunk().filter(|(_, rows)| rows.len() % row_bytes == 0);
         let (since, rows) = fields.ok_or("its length is invalid")?;
         let row = |mut row: &[u8]| {
-            let (id, slot) = (PartitionId(row.get_u64_le()), Slot(row.get_u64_le()));
-            let (time, flags) = (Timestamp(row.get_u64_le()), row.get_u8());
+            let id = PartitionId(row.get_u64_le());
+            let slot = Slot(row.get_u64_le());
+            let time = Timestamp(row.get_u64_le());
+            let flags = row.get_u8();
             let [clock, settled] = [(); 2].map(|()| row.try_get_u64_le().map_or(time, Timestamp));
             (
                 id,

@@ -103,7 +103,8 @@ impl KeyWorker {
     pub async fn run<O: Objects>(mut self, store: impl Fn() -> EncryptedStore<O>) {
         let monitor = Rc::new(Monitor::new());
         while let Some(request) = self.0.recv().await {
-            let (store, monitor) = (store(), monitor.clone());
+            let store = store();
+            let monitor = monitor.clone();
             spawn_local(async move {
                 match request {
                     Request::Status(reply) => drop(reply.send(monitor.status(store).await)),
@@ -177,7 +178,8 @@ impl Monitor {
         let listed = Archive::of(store).list(&backups(store.keyring.cluster), "").await?;
         let names: BTreeSet<String> = listed.into_iter().map(|object| object.name).collect_by_insert();
         encrypted.retain(|name| names.contains(name));
-        let (unchecked, mut plaintext) = (&names - &encrypted, Vec::new());
+        let unchecked = &names - &encrypted;
+        let mut plaintext = Vec::new();
         let results = at_most(GETS_MAX, unchecked.iter().map(|name| plaintext_backup(store, name))).await;
         for (name, result) in unchecked.into_iter().zip(results) {
             match result? {

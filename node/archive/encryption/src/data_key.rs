@@ -74,7 +74,8 @@ impl DataKey {
         let (id, keys) = secret.split_first_chunk()?;
         let ([content, names], []) = keys.as_chunks::<KEY_BYTES>() else { return None };
         // The cipher's own id is too short to be drawn at random, and is not stored.
-        let (content, names) = (evenkeel_cipher::DataKey::new(1, content), Aes256::new(names.into()));
+        let content = evenkeel_cipher::DataKey::new(1, content);
+        let names = Aes256::new(names.into());
         Some(DataKey { id: DataKeyId(u64::from_le_bytes(*id)), secret, content, names })
     }
 
@@ -84,7 +85,9 @@ impl DataKey {
     }
 
     pub async fn encrypt(&self, name: &str, content: Bytes) -> Result<Bytes, ObjectError> {
-        let (id, cipher, name) = (self.id, self.content.clone(), name.to_owned());
+        let id = self.id;
+        let cipher = self.content.clone();
+        let name = name.to_owned();
         offload(content.len(), move || {
             let mut nonce = [0; NONCE_BYTES];
             fill_random(&mut nonce);
@@ -105,9 +108,12 @@ impl DataKey {
 
     /// Decrypts an object that is [`Stored::Encrypted`].
     pub async fn decrypt(&self, name: &str, object: Bytes) -> Result<Bytes, ObjectError> {
-        let (id, cipher, name) = (self.id, self.content.clone(), name.to_owned());
+        let id = self.id;
+        let cipher = self.content.clone();
+        let name = name.to_owned();
         offload(object.len(), move || {
-            let (body, mut object) = (BODY_AT..object.len() - CHECKSUM_BYTES, Vec::from(object));
+            let body = BODY_AT..object.len() - CHECKSUM_BYTES;
+            let mut object = Vec::from(object);
             let seal = Seal {
                 key_id: cipher.id(),
                 nonce: std::array::from_fn(|at| object[NONCE_AT + at]),

@@ -111,7 +111,8 @@ impl KeyName {
         root: &RootKey,
         key: &Arc<DataKey>,
     ) -> Result<(), ObjectError> {
-        let (root, key) = (root.clone(), key.clone());
+        let root = root.clone();
+        let key = key.clone();
         let wrap = move || root.wrap(key.secret());
         let wrapped = blocking(wrap).await?.map_err(|error| self.error("wrap", &error))?;
         let text = format!("{HEADER}{wrapped}");

@@ -75,7 +75,8 @@ pub(crate) async fn cluster_of(store: &impl Objects, timeline: ClusterId) -> Res
 
 /// The ids of all clusters and later timelines.
 async fn top_folders(store: &impl Objects) -> Result<Vec<ClusterId>, ObjectError> {
-    let (mut clusters, mut after) = (Vec::new(), String::new());
+    let mut clusters = Vec::new();
+    let mut after = String::new();
     loop {
         let listed = store.list("", &after).await?;
         let Some(first) = listed.objects.first() else { return Ok(clusters) };

@@ -48,7 +48,8 @@ impl<O: Objects> EncryptedStore<O> {
     ) -> Result<Reencrypted, ObjectError> {
         self.load_keys().await?;
         self.required_key().await?;
-        let (cluster, mut done) = (self.keyring.cluster, Reencrypted::default());
+        let cluster = self.keyring.cluster;
+        let mut done = Reencrypted::default();
         for pass in [Pass::Copy, Pass::Delete] {
             tokio::time::sleep(pause).await;
             let timelines = timelines_of(&self.inner, cluster).await?;

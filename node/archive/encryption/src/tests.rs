@@ -83,7 +83,8 @@ impl Fixture {
             chosen: slot,
             timestamp: Timestamp(slot.0),
         };
-        let (checksum, mut records) = (stored_checksum(&header, self.end.checksum, &payload), Vec::new());
+        let checksum = stored_checksum(&header, self.end.checksum, &payload);
+        let mut records = Vec::new();
         add_record(&mut records, &RecordView { header, checksum, payload: &payload });
         let (name, object) = encode_log(FOLDER, Generation(1), self.end, &records);
         store.put(&name.in_folder(FOLDER), object).await.unwrap();
@@ -101,11 +102,14 @@ impl Fixture {
     }
 
     async fn back_up(&mut self, store: &Handle, name: &str) {
-        let (id, time) = (JobId { ms: self.end.slot.0, random: 0 }, Timestamp(self.end.slot.0));
+        let id = JobId { ms: self.end.slot.0, random: 0 };
+        let time = Timestamp(self.end.slot.0);
         self.append(store).await;
         let source = Source { cluster: CLUSTER, table: FOLDER.table, partition: FOLDER.partition, time };
         let parts = vec![Part { lower: Vec::new(), upper: Some(item_key(9999)), source }];
-        let (name, kind, table) = (name.to_owned(), BackupKind::User, Vec::new());
+        let name = name.to_owned();
+        let kind = BackupKind::User;
+        let table = Vec::new();
         let backup = Backup { id, name, kind, table, time, items: 0, bytes: 0, expires_ms: None, parts };
         store.put(&format!("{}{id}", backups(CLUSTER)), backup.encode().into()).await.unwrap();
     }
@@ -189,12 +193,14 @@ async fn a_wrong_or_missing_key_is_a_key_error_and_changes_nothing() {
         fixture.append(&fixture.open()).await;
         fixture.snapshot(&fixture.open()).await;
     }
-    let (wrong, right) = (Some(fixture.other_root()), Some(fixture.root.clone()));
+    let wrong = Some(fixture.other_root());
+    let right = Some(fixture.root.clone());
     for (root, expected) in [(wrong, "cannot unwrap"), (None, "no root key"), (right, "is missing")] {
         if expected == "is missing" {
             std::fs::remove_dir_all(fixture.directory.path().join(format!("bucket/{CLUSTER}/keys"))).unwrap();
         }
-        let (before, store) = (fixture.stored("").await, fixture.open_as(CLUSTER, root));
+        let before = fixture.stored("").await;
+        let store = fixture.open_as(CLUSTER, root);
         assert_key_error(restore(&store).await, expected);
         assert_key_error(collect_garbage(&store, CLUSTER, &[], u64::MAX, u64::MAX).await, expected);
         assert_key_error(store.put("record", SECRET.into()).await, expected);
@@ -271,7 +277,8 @@ async fn a_rewrapped_keyring_needs_only_the_new_root_key() {
     let mut fixture = Fixture::new();
     let running = fixture.open();
     fixture.append(&running).await;
-    let (new_id, directory) = (fixture.other_root().id().unwrap(), fixture.directory.path());
+    let new_id = fixture.other_root().id().unwrap();
+    let directory = fixture.directory.path();
     std::fs::rename(directory.join("other.key"), directory.join("root.key")).unwrap();
     assert_key_error(restore(&fixture.open()).await, "cannot unwrap");
     running.keyring.rewrap(&fixture.raw).await.unwrap();
@@ -282,7 +289,8 @@ async fn a_rewrapped_keyring_needs_only_the_new_root_key() {
 #[tokio::test]
 async fn a_plaintext_archive_is_converted_and_restores_at_every_step() {
     let mut fixture = Fixture::new();
-    let (old, new) = (fixture.open_as(CLUSTER, None), fixture.open());
+    let old = fixture.open_as(CLUSTER, None);
+    let new = fixture.open();
     fixture.append(&old).await;
     fixture.back_up(&new, "before").await;
     assert_eq!(restore(&old).await, Ok(2), "nodes without the key still read everything");
@@ -315,7 +323,8 @@ async fn a_plaintext_archive_is_converted_and_restores_at_every_step() {
 #[tokio::test]
 async fn an_encrypted_manifest_has_no_plaintext_parts() {
     let mut fixture = Fixture::new();
-    let (old, new) = (fixture.open_as(CLUSTER, None), fixture.open());
+    let old = fixture.open_as(CLUSTER, None);
+    let new = fixture.open();
     fixture.append(&old).await;
     fixture.snapshot(&old).await;
     new.keyring.enable(&fixture.raw).await.unwrap();
@@ -352,7 +361,9 @@ async fn a_listing_resumes_after_any_name_that_it_returned() {
     let fixture = Fixture::new();
     let store = fixture.open();
     for after in 0..8 {
-        let (last, first, time) = (Slot(1), Slot(1), Timestamp(1));
+        let last = Slot(1);
+        let first = Slot(1);
+        let time = Timestamp(1);
         let name = LogName { last, first, time, before: 0, after, is_end: false, key: None };
         store.put(&name.in_folder(FOLDER), SECRET.into()).await.unwrap();
     }
@@ -366,7 +377,8 @@ async fn a_listing_resumes_after_any_name_that_it_returned() {
 async fn temporary_files_are_readable_only_by_their_writer() {
     let fixture = Fixture::new();
     let open = || ScratchStore::new(fixture.raw.clone(), fixture.open().keyring());
-    let (scratch, run) = (open(), Bytes::from(SECRET.repeat(6000)));
+    let scratch = open();
+    let run = Bytes::from(SECRET.repeat(6000));
     scratch.put("run", run.clone()).await.unwrap();
     assert_eq!(scratch.get("run").await, Ok(run));
     assert!(!fixture.leaks("").await && open().get("run").await.is_err());

@@ -19,7 +19,8 @@ pub async fn children(
     row: PartitionRow,
 ) -> Result<Vec<PartitionRow>, RebuildError> {
     let archive = Archive::of(store);
-    let (mut open, mut children) = (vec![row], Vec::new());
+    let mut open = vec![row];
+    let mut children = Vec::new();
     while let Some(row) = open.pop() {
         let folder = Folder { cluster, table: row.table, partition: row.id };
         match archive.child_rows(folder).await? {

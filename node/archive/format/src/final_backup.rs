@@ -88,7 +88,8 @@ mod tests {
     const CLUSTER: ClusterId = ClusterId(7);
 
     fn backup(kind: BackupKind, table: u64, ms: u64, random: u32) -> Backup {
-        let (table, partition) = (TableId(table), PartitionId(9));
+        let table = TableId(table);
+        let partition = PartitionId(9);
         let source = Source { cluster: CLUSTER, table, partition, time: Source::NEWEST };
         Backup {
             id: JobId { ms, random },

@@ -173,7 +173,8 @@ pub fn open(object: &Bytes) -> Result<(Header, Bytes), FormatError> {
     let kind = kind.ok_or_else(|| later("kind", head[6].into()))?;
     let generation = Generation(u32::from_le_bytes(take(&mut rest)?));
     let cluster = ClusterId(u128::from_le_bytes(take(&mut rest)?));
-    let (table, partition) = (TableId(take_u64(&mut rest)?), PartitionId(take_u64(&mut rest)?));
+    let table = TableId(take_u64(&mut rest)?);
+    let partition = PartitionId(take_u64(&mut rest)?);
     let folder = Folder { cluster, table, partition };
     Ok((Header { folder, generation, kind }, object.slice(HEADER_BYTES..)))
 }
@@ -189,7 +190,8 @@ pub fn add_record(records: &mut Vec<u8>, record: &RecordView<'_>) {
     let RecordView { header, checksum, payload } = *record;
     let payload = &*evenkeel_model::log::record::canonical(payload);
     let header = RecordHeader { ballot: Ballot::default(), chosen: header.slot, is_rewrite: false, ..header };
-    let (from, bytes) = (records.len(), record_bytes(payload.len()));
+    let from = records.len();
+    let bytes = record_bytes(payload.len());
     records.resize(from + bytes, 0);
     write_record(&mut records[from..], &header, checksum, payload.len(), |room| {
         room.copy_from_slice(payload)
@@ -223,7 +225,9 @@ pub async fn encode_log_in(
     records: &[u8],
     pause: impl AsyncFn(),
 ) -> (LogName, Bytes) {
-    let (mut last, mut time, mut rest) = (None, Timestamp(0), records);
+    let mut last = None;
+    let mut time = Timestamp(0);
+    let mut rest = records;
     while !rest.is_empty() {
         let (record, taken) = read_record(rest).expect("these records were written here");
         let slot = last.map_or(before.slot, |last: RecordView<'_>| last.header.slot);
@@ -274,7 +278,8 @@ impl Log {
     pub fn open(name: &LogName, folder: Folder, object: &Bytes) -> Result<Log, FormatError> {
         let body = open_as(ObjectKind::Log, folder, object)?;
         let mut rest = &body[..];
-        let (first, last) = (Slot(take_u64(&mut rest)?), Slot(take_u64(&mut rest)?));
+        let first = Slot(take_u64(&mut rest)?);
+        let last = Slot(take_u64(&mut rest)?);
         let before = u128::from_le_bytes(take(&mut rest)?);
         if (first, last, before) != (name.first, name.last, name.before) {
             return Err(OTHER);
@@ -388,7 +393,9 @@ impl SnapshotManifest {
             Position { slot: Slot(take_u64(&mut rest)?), checksum: u128::from_le_bytes(take(&mut rest)?) };
         let time = Timestamp(take_u64(&mut rest)?);
         let hash = u128::from_le_bytes(take(&mut rest)?);
-        let (items, bytes, writer) = (take_u64(&mut rest)?, take_u64(&mut rest)?, take_u64(&mut rest)?);
+        let items = take_u64(&mut rest)?;
+        let bytes = take_u64(&mut rest)?;
+        let writer = take_u64(&mut rest)?;
         if (at.slot, at.checksum, time, writer) != (name.slot, name.checksum, name.time, name.writer) {
             return Err(OTHER);
         }
@@ -474,7 +481,8 @@ impl PartBuilder {
     pub async fn end_part(&mut self, pause: impl AsyncFn()) -> Option<(PartName, Bytes)> {
         let part = self.parts.last_mut().filter(|_| self.part_items > 0)?;
         part.items = std::mem::take(&mut self.part_items);
-        let (folder, generation) = (self.folder, self.generation);
+        let folder = self.folder;
+        let generation = self.generation;
         let object = std::mem::replace(&mut self.part, begin());
         Some((part.name, seal(object, Header { folder, generation, kind: ObjectKind::Part }, pause).await))
     }

@@ -27,7 +27,8 @@ impl Gap {
     pub fn at(gaps: &[Span], at_ms: u64) -> Option<Gap> {
         let around = |ms: u64| gaps.iter().find(|(from_ms, to_ms)| (from_ms + 1..*to_ms).contains(&ms));
         let out_of = |unit_ms: u64| {
-            let (mut before_ms, mut after_ms) = (at_ms, at_ms);
+            let mut before_ms = at_ms;
+            let mut after_ms = at_ms;
             while let Some((from_ms, _)) = around(before_ms) {
                 before_ms = from_ms - from_ms % unit_ms;
             }
@@ -80,7 +81,8 @@ pub async fn gap_spans(
     (cluster, table): (ClusterId, TableId),
     list: impl AsyncFn(String, String) -> Result<ObjectListing, ObjectError>,
 ) -> Result<Vec<Span>, ObjectError> {
-    let (folder, mut after) = (gaps(cluster, table), String::new());
+    let folder = gaps(cluster, table);
+    let mut after = String::new();
     let mut gap_spans = Vec::new();
     loop {
         let listed = list(folder.clone(), after).await?;

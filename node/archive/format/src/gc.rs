@@ -296,9 +296,12 @@ impl<O: Objects> Archive<'_, O> {
 
     /// The existing tables. `None` if the archive cannot provide them; no table then counts as deleted.
     async fn known(&self, cluster: ClusterId) -> Option<CatalogueSnapshot> {
-        let (table, partition) = (TableId::CATALOGUE, PartitionId::CATALOGUE);
+        let table = TableId::CATALOGUE;
+        let partition = PartitionId::CATALOGUE;
         let wanted = RebuildRequest::all(Folder { cluster, table, partition }, RebuildLimit::End);
-        let (mut known, mut last_id, mut is_read) = (BTreeSet::new(), None, true);
+        let mut known = BTreeSet::new();
+        let mut last_id = None;
+        let mut is_read = true;
         let take = async |items: Vec<Item>| {
             for item in items {
                 let attributes = || Some(ItemView::parse(&item.image).ok()?.to_attributes());

@@ -280,9 +280,11 @@ impl LogName {
     pub fn parse(name: &str) -> Option<LogName> {
         let (name, key) = split_key(name);
         let mut fields = Fields::of(name);
-        let (last, first) = (Slot(fields.short()?), Slot(fields.short()?));
+        let last = Slot(fields.short()?);
+        let first = Slot(fields.short()?);
         let time = Timestamp(fields.short()?);
-        let (before, after) = (fields.long()?, fields.long()?);
+        let before = fields.long()?;
+        let after = fields.long()?;
         let is_end = match fields.0.next() {
             None => false,
             Some("e") => true,
@@ -310,8 +312,10 @@ impl SnapshotName {
     pub fn parse(name: &str) -> Option<SnapshotName> {
         let (name, key) = split_key(name);
         let mut fields = Fields::of(name);
-        let (slot, time) = (Slot(fields.short()?), Timestamp(fields.short()?));
-        let (checksum, writer) = (fields.long()?, fields.short()?);
+        let slot = Slot(fields.short()?);
+        let time = Timestamp(fields.short()?);
+        let checksum = fields.long()?;
+        let writer = fields.short()?;
         let is_verified = match fields.0.next()? {
             "sure" => true,
             "live" => false,
@@ -329,7 +333,8 @@ impl PartName {
     /// Parses the last component of a name.
     pub fn parse(name: &str) -> Option<PartName> {
         let mut fields = Fields::of(name);
-        let (slot, writer) = (Slot(fields.short()?), fields.short()?);
+        let slot = Slot(fields.short()?);
+        let writer = fields.short()?;
         let number = u32::try_from(digits(fields.0.next()?, 8)?).ok()?;
         fields.end().map(|()| PartName { slot, writer, number })
     }
@@ -345,7 +350,8 @@ impl GapName {
     /// Parses the last component of a name.
     pub fn parse(name: &str) -> Option<GapName> {
         let mut fields = Fields::of(name);
-        let (from, to) = (Timestamp(fields.short()?), Timestamp(fields.short()?));
+        let from = Timestamp(fields.short()?);
+        let to = Timestamp(fields.short()?);
         let partition = PartitionId(fields.short()?);
         fields.end().map(|()| GapName { from, to, partition })
     }
@@ -416,7 +422,8 @@ mod tests {
         let after = format!("6f{}", "0".repeat(30));
         let log = format!("0000000000000020-0000000000000010-000000000000004f-{}-{after}", long(0x5f));
         let base = format!("0000000000000020-000000000000004f-{}-000000000000007f", long(0x5f));
-        let (end, verified) = (LogName { is_end: true, ..LOG }, SnapshotName { is_verified: true, ..BASE });
+        let end = LogName { is_end: true, ..LOG };
+        let verified = SnapshotName { is_verified: true, ..BASE };
         let encrypted = (LogName { key: Some(DataKeyId(9)), ..end }, format!("{log}-e.0000000000000009"));
         for (name, text) in [(LOG, log.clone()), (end, format!("{log}-e")), encrypted] {
             assert_eq!(name.in_folder(FOLDER), format!("{folder}log/{text}"));

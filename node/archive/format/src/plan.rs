@@ -102,7 +102,8 @@ impl<'a, O: Objects> Archive<'a, O> {
 
     /// Lists all objects in a folder after a name.
     pub async fn list(&self, folder: &str, after: &str) -> Result<Vec<ObjectInfo>, ObjectError> {
-        let (mut objects, mut after) = (Vec::new(), after.to_owned());
+        let mut objects = Vec::new();
+        let mut after = after.to_owned();
         loop {
             let page = self.store.list(folder, &after).await?;
             match page.objects.last().filter(|_| page.more) {

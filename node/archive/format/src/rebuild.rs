@@ -91,7 +91,8 @@ impl<O: Objects> Archive<'_, O> {
         memory_bytes: usize,
         target: &mut dyn TakePage,
     ) -> Result<RebuildSummary, RebuildError> {
-        let (mut wanted, mut divergent) = (wanted.clone(), SortedSet::new());
+        let mut wanted = wanted.clone();
+        let mut divergent = SortedSet::new();
         let mut pages = PageSink { target, is_begun: false };
         let mut corrupt = None;
         loop {
@@ -205,7 +206,8 @@ impl<O: Objects> Archive<'_, O> {
         pages: &mut PageSink<'_>,
     ) -> Result<RebuildSummary, AttemptError> {
         let Replay { cut, range, newest, .. } = reading;
-        let (lower, upper) = (&range.lower[..], range.upper.as_deref());
+        let lower = &range.lower[..];
+        let upper = range.upper.as_deref();
         let named = plan.base.as_ref().zip(base.as_ref());
         let parts = named.map(|((folder, name), base)| SnapshotParts::new(*folder, name, base, lower, upper));
         let mut merge = newest.merged(self.store, parts).await?;
@@ -218,7 +220,8 @@ impl<O: Objects> Archive<'_, O> {
             is_verified: plan.is_verified,
             base: plan.base,
         };
-        let (mut page, mut page_bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut page_bytes = 0;
         while let Some((key, image)) = merge.next().await? {
             let Some(image) = image.filter(|_| range.holds(&key)) else { continue };
             let bytes = key.len() + image.len();

@@ -51,7 +51,8 @@ impl RebuildRequest {
     pub fn of(source: &Source, lower: &[u8], upper: Option<&[u8]>) -> RebuildRequest {
         let until =
             if source.time == Source::NEWEST { RebuildLimit::End } else { RebuildLimit::Time(source.time) };
-        let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
+        let lower = lower.to_vec();
+        let upper = upper.map(<[u8]>::to_vec);
         RebuildRequest { lower, upper, ..RebuildRequest::all(source.into(), until) }
     }
 }

@@ -143,7 +143,8 @@ impl<O: Objects, R: Runtime> RetryStore<O, R> {
     /// Retries until the request succeeds, the store rejects it, or [`RETRY_FOR`] elapses.
     async fn retried<T>(&self, call: impl AsyncFn() -> Result<T, ObjectError>) -> Result<T, ObjectError> {
         let begun_ns = self.runtime.now_ns();
-        let (mut backoff, mut attempts) = (Backoff::new(FIRST_PAUSE, PAUSE_MAX), 0);
+        let mut backoff = Backoff::new(FIRST_PAUSE, PAUSE_MAX);
+        let mut attempts = 0;
         loop {
             attempts += 1;
             let result = call().await;
@@ -175,7 +176,8 @@ async fn acquire(of: &Semaphore) -> SemaphorePermit<'_> {
 impl<O: Objects, R: Runtime> Objects for RetryStore<O, R> {
     async fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {
         self.retried(async || {
-            let (_turn, _room) = (acquire(&self.gate.puts).await, self.gate.reserve(content.len()).await);
+            let _turn = acquire(&self.gate.puts).await;
+            let _room = self.gate.reserve(content.len()).await;
             self.store.put(name, content.clone()).await
         })
         .await
@@ -184,7 +186,8 @@ impl<O: Objects, R: Runtime> Objects for RetryStore<O, R> {
     async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
         self.retried(async || {
             // The size is not known in advance. Few objects are larger than this.
-            let (_turn, _room) = (acquire(&self.gate.gets).await, self.gate.reserve(PART_BYTES).await);
+            let _turn = acquire(&self.gate.gets).await;
+            let _room = self.gate.reserve(PART_BYTES).await;
             self.store.get(name).await
         })
         .await
@@ -214,13 +217,15 @@ mod tests {
 
     #[test]
     fn calls_succeed_on_a_store_that_fails_half_of_them() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let store = MemoryObjects::new(runtime.clone(), 1);
         store.set_faults(StoreFaults { failed_ppm: 500_000, ..StoreFaults::default() });
         let retrying = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
         runtime.block_on(&disk, async {
             for number in 0..50 {
-                let (name, content) = (format!("{number:02}"), Bytes::from(vec![number; 9]));
+                let name = format!("{number:02}");
+                let content = Bytes::from(vec![number; 9]);
                 retrying.put(&name, content.clone()).await.unwrap();
                 assert_eq!(retrying.get(&name).await, Ok(content));
             }
@@ -233,7 +238,8 @@ mod tests {
 
     #[test]
     fn an_upload_that_fails_after_minutes_is_retried() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let store = MemoryObjects::new(runtime.clone(), 1);
         store.set_faults(StoreFaults { is_away: true, latency_ns: 120_000_000_000, failed_ppm: 0 });
         let retrying = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
@@ -243,7 +249,8 @@ mod tests {
 
     #[test]
     fn an_unreachable_store_times_out_and_reports_the_outage() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let store = MemoryObjects::new(runtime.clone(), 1);
         store.set_faults(StoreFaults { is_away: true, ..StoreFaults::default() });
         let retrying = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());

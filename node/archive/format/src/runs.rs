@@ -91,7 +91,8 @@ impl<'a, S: Objects> LatestImages<'a, S> {
         if !self.runs.is_empty() {
             self.spill().await?;
         }
-        let (runs, memory) = (self.chunks(), std::mem::take(&mut self.memory));
+        let runs = self.chunks();
+        let memory = std::mem::take(&mut self.memory);
         Merge::begin(store, self.scratch, base, runs, memory).await
     }
 
@@ -115,7 +116,8 @@ impl<'a, S: Objects> LatestImages<'a, S> {
 
     /// Merges all runs into one.
     async fn compact(&mut self) -> Result<(), MergeError> {
-        let (scratch, former) = (self.scratch, self.chunks());
+        let scratch = self.scratch;
+        let former = self.chunks();
         self.begin_run();
         let mut merge = Merge::begin(scratch, scratch, None, former.clone(), Images::new()).await?;
         let mut chunk = vec![0; CHECKSUM_BYTES];

@@ -81,7 +81,8 @@ async fn read_snapshot(
         MergeError::Store(error) => error.into(),
         MergeError::Newer(fault) => RebuildError::Newer(fault),
     };
-    let (mut prepared, mut items) = (PrepareTimes::new(), 0);
+    let mut prepared = PrepareTimes::new();
+    let mut items = 0;
     while items < 2
         && let Some(part) = parts.next(store).await.map_err(unreadable)?
     {

@@ -35,7 +35,8 @@ impl<'a, O: Objects> Walk<'a, O> {
 
     /// The same, from the first object after a name.
     pub(crate) fn after(store: &'a O, folder: String, name: String) -> Walk<'a, O> {
-        let (page, more_after) = (Vec::new().into_iter(), Some(name));
+        let page = Vec::new().into_iter();
+        let more_after = Some(name);
         Walk { store, folder, page, more_after, next: None }
     }
 

@@ -292,7 +292,8 @@ mod tests {
     #[test]
     fn an_object_is_written_atomically() {
         with_directory(async |store, path| {
-            let (old, new) = (Bytes::from_static(b"old"), Bytes::from(vec![7; 1 << 20]));
+            let old = Bytes::from_static(b"old");
+            let new = Bytes::from(vec![7; 1 << 20]);
             store.put("a/b", old.clone()).await.unwrap();
             // The leftover of an interrupted upload.
             std::fs::write(path.join("a/b#1"), b"ne").unwrap();
@@ -354,7 +355,8 @@ mod tests {
     #[test]
     fn opening_a_remote_store_requires_credentials() {
         let open = |url: &str, options: &[&str]| Store::open(&section(url, options), |_| None).map(drop);
-        let (url, own) = ("s3://bucket/some/prefix", ["access_key_id=a", "secret_access_key=b"]);
+        let url = "s3://bucket/some/prefix";
+        let own = ["access_key_id=a", "secret_access_key=b"];
         assert_eq!(open(url, &[]), Err(StoreError::NoCredentials { url: url.to_owned() }));
         // There is no server, and opening sends no request.
         let [id, secret] = own;

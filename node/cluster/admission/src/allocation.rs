@@ -55,7 +55,9 @@ impl Allocation {
     /// Starts with both the cap and the allocation at `cap` per second.
     pub fn new(cap: Units, now_us: u64) -> Allocation {
         let bucket = Bucket::full(cap, cap, now_us);
-        let (savings, used, peak) = (Units::ZERO, Units::ZERO, Units::ZERO);
+        let savings = Units::ZERO;
+        let used = Units::ZERO;
+        let peak = Units::ZERO;
         Allocation { cap: bucket, allocated: bucket, rate: cap, savings, used, counted_us: now_us, peak }
     }
 
@@ -182,7 +184,8 @@ mod tests {
             ("no headroom, regardless of burst capacity", 500, 60, Headroom::None, Verdict::NoRoom),
         ];
         for (what, used, idle_seconds, room, expected) in cases {
-            let (mut allocation, now_us) = (partition(), idle_seconds * SECOND_US);
+            let mut allocation = partition();
+            let now_us = idle_seconds * SECOND_US;
             assert_eq!(allocation.take(units(used), Headroom::Plenty, now_us), Verdict::Admit);
             assert_eq!(allocation.take(Units::ONE, room, now_us), expected, "{what}");
         }

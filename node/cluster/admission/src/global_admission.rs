@@ -95,7 +95,8 @@ impl TableAccount {
             savings.settle(savings.level() - limit.in_span(unused_us.min(BURST_US)));
             savings
         });
-        let (version, limit) = (report.version, report.limit);
+        let version = report.version;
+        let limit = report.limit;
         TableAccount { version, limit, savings, requesters: Requesters::default(), seen_us: now_us }
     }
 
@@ -120,7 +121,8 @@ impl TableAccount {
         self.requesters.refresh_if_due(now_us);
         let before = self.requesters.get(requester, now_us);
         let demands = AccessKind::ALL.map(|access| {
-            let (used, refused) = (access.part(report.used), access.part(report.refused));
+            let used = access.part(report.used);
+            let refused = access.part(report.refused);
             let limit = access.rate(self.limit).unwrap_or(Units::ZERO);
             let savings = &mut self.savings[access as usize];
             savings.fill(now_us);

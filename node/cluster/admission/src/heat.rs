@@ -170,7 +170,8 @@ fn by_key<'a>(samples: impl IntoIterator<Item = &'a Sample>) -> Vec<(&'a Sample,
 
 /// The load-weighted median key. `None` if every key leaves less than a quarter of the load on one side.
 fn middle(samples: &[Sample]) -> Option<&[u8]> {
-    let (all, total) = (by_key(samples), steps(samples));
+    let all = by_key(samples);
+    let total = steps(samples);
     let mut before = 0u64;
     let mut best: Option<(u64, &[u8])> = None;
     for (sample, steps) in &all {
@@ -185,13 +186,15 @@ fn middle(samples: &[Sample]) -> Option<&[u8]> {
 
 /// Whether access is sequential: keys requested early are rarely requested again.
 fn is_sequential(samples: &[Sample]) -> bool {
-    let (mut passed, total) = (0, steps(samples));
+    let mut passed = 0;
+    let total = steps(samples);
     let at = samples.iter().position(|sample| {
         passed += u64::from(sample.steps);
         passed * 2 >= total
     });
     let (first, second) = samples.split_at(at.map_or(0, |at| at + 1));
-    let (keys, load) = (by_key(first), steps(first));
+    let keys = by_key(first);
+    let load = steps(first);
     let mut before = 0;
     // The keys in the middle, with four fifths of the load.
     let inside = keys.iter().filter(|(_, steps)| {
@@ -206,7 +209,8 @@ fn is_sequential(samples: &[Sample]) -> bool {
 
 /// The hottest keys, hottest first.
 fn hottest(samples: &[Sample]) -> Vec<HotKey> {
-    let (mut all, total) = (by_key(samples), steps(samples));
+    let mut all = by_key(samples);
+    let total = steps(samples);
     all.retain(|(_, steps)| *steps >= HOT_STEPS_MIN && steps * 1000 >= total * HOT_PERMILLE_MIN);
     all.sort_indirect_by_key(|(_, steps)| std::cmp::Reverse(*steps));
     let hot = |(sample, steps): &(&Sample, u64)| HotKey {

@@ -204,7 +204,8 @@ impl TableBuckets {
     /// Applies newer settings, scaling each share with its limit.
     fn renew(&mut self, settings: &PartitionSettings, now_us: u64) {
         assert!(settings.version > self.version, "settings never go back");
-        let (before, limit) = (self.limit, limits(settings));
+        let before = self.limit;
+        let limit = limits(settings);
         for access in AccessKind::ALL {
             let allowance = &mut self.by_access[access as usize];
             assert_eq!(allowance.is_some(), access.rate(before).is_some(), "every limit has a token bucket");
@@ -318,7 +319,8 @@ mod tests {
 
     #[test]
     fn a_share_starts_at_the_limit_and_keeps_its_last_value() {
-        let (mut local_buckets, settings) = (LocalBuckets::new(1), provisioned(1, 100));
+        let mut local_buckets = LocalBuckets::new(1);
+        let settings = provisioned(1, 100);
         assert_eq!(drain(&mut local_buckets, &settings, 0), 100);
         let refused = local_buckets.take(TABLE, &settings, AccessKind::Write, Units::ONE, 0);
         assert_eq!(refused, Err(1000), "the least that a bucket counts");
@@ -335,7 +337,8 @@ mod tests {
 
     #[test]
     fn burst_capacity_expires_without_responses() {
-        let (mut local_buckets, settings) = (LocalBuckets::new(1), provisioned(1, 100));
+        let mut local_buckets = LocalBuckets::new(1);
+        let settings = provisioned(1, 100);
         drain(&mut local_buckets, &settings, 0);
         local_buckets.receive(&shares(Units::whole(500)), 0);
         for (second, expected) in [(1, 500), (2, 500), (3, 100), (4, 100)] {
@@ -366,8 +369,8 @@ mod tests {
 
     #[test]
     fn debt_from_an_earlier_limit_is_capped() {
-        let (mut local_buckets, on_demand) =
-            (LocalBuckets::new(1), PartitionSettings { version: 2, ..Default::default() });
+        let mut local_buckets = LocalBuckets::new(1);
+        let on_demand = PartitionSettings { version: 2, ..Default::default() };
         drain(&mut local_buckets, &provisioned(1, 100), 0);
         local_buckets.take(TABLE, &on_demand, AccessKind::Write, Units::ONE, 0).unwrap();
         local_buckets.settle(TABLE, AccessKind::Write, Units::whole(1_000_000));
@@ -389,7 +392,8 @@ mod tests {
 
     #[test]
     fn reports_cover_usage_and_throttling_since_the_last_one() {
-        let (mut local_buckets, settings) = (LocalBuckets::new(9), provisioned(4, 100));
+        let mut local_buckets = LocalBuckets::new(9);
+        let settings = provisioned(4, 100);
         local_buckets.take(TABLE, &settings, AccessKind::Write, Units::ONE, 0).unwrap();
         local_buckets.settle(TABLE, AccessKind::Write, Units::whole(6));
         local_buckets.settle(TABLE, AccessKind::Write, -Units::whole(2));
@@ -397,7 +401,9 @@ mod tests {
         let request = local_buckets.ask(0);
         let usage = |reads, writes| Usage { reads: Units::whole(reads), writes: Units::whole(writes) };
         let limit = Rates { read_units: Some(5), write_units: Some(100) };
-        let (used, refused, share) = (usage(0, 5), usage(3, 0), usage(5, 100));
+        let used = usage(0, 5);
+        let refused = usage(3, 0);
+        let share = usage(5, 100);
         let expected = TableUse { table: TABLE, version: 4, limit, used, refused, share };
         assert_eq!((request.asker, &request.tables[..]), (9, &[expected][..]));
         let nothing = TableUse { used: usage(0, 0), refused: usage(0, 0), ..expected };
@@ -407,7 +413,8 @@ mod tests {
 
     #[test]
     fn busiest_tables_are_reported_first_and_none_starves() {
-        let (mut local_buckets, settings) = (LocalBuckets::new(1), provisioned(1, 10));
+        let mut local_buckets = LocalBuckets::new(1);
+        let settings = provisioned(1, 10);
         let tables = 2 * TABLES_PER_REQUEST_MAX as u64;
         for table in 0..tables {
             let units = if table % 2 == 0 { 1 } else { 9 };

@@ -58,7 +58,8 @@ impl World {
         let throughput = Some(Throughput { read_units: 1, write_units: self.limit });
         let settings =
             PartitionSettings { version: self.version, throughput, ..PartitionSettings::default() };
-        let (mut given, end_us) = (0u32, self.now_us + seconds * SECOND_US);
+        let mut given = 0u32;
+        let end_us = self.now_us + seconds * SECOND_US;
         while self.now_us < end_us {
             for (at, load) in load.iter().enumerate() {
                 self.ask(at);
@@ -97,8 +98,8 @@ impl World {
         let request = self.all_buckets[at].ask(self.now_us);
         let Some(global_admission) = &mut self.global_admission else { return };
         let shares = global_admission.grant(&request, |_| self.now_us - self.created_us, self.now_us);
-        let (is_lost, late_us) =
-            (self.random.below(1000) < self.lost_permille, self.random.below(self.late_us_max));
+        let is_lost = self.random.below(1000) < self.lost_permille;
+        let late_us = self.random.below(self.late_us_max);
         if !is_lost {
             self.answers.push((self.now_us + late_us, at, shares));
         }
@@ -167,7 +168,8 @@ fn usage_under_a_higher_limit_is_no_debt_under_a_lower_one() {
 
 #[test]
 fn a_start_neither_throttles_at_once_nor_later_for_long() {
-    let (mut world, load) = (World::new(8), [375; 8]);
+    let mut world = World::new(8);
+    let load = [375; 8];
     assert!(world.run(1, &load) > 2.0, "the others are still unknown");
     for second in 2..10 {
         let used = world.run(1, &load);
@@ -196,7 +198,8 @@ fn burst_capacity_is_capped_at_five_minutes() {
 
 #[test]
 fn losing_global_admission_costs_only_burst_capacity() {
-    let (mut world, load) = (World::new(3), [2000, 800, 200]);
+    let mut world = World::new(3);
+    let load = [2000, 800, 200];
     world.run(10, &load);
     world.global_admission = None;
     let alone = world.run(10, &load);

@@ -34,7 +34,8 @@ impl Control {
         Work: Fn(Rc<Control>) -> Run + 'static,
         Run: Future<Output = Result<(), StepError>>,
     {
-        let (control, (sender, finished)) = (Rc::clone(self), oneshot::channel());
+        let control = Rc::clone(self);
+        let (sender, finished) = oneshot::channel();
         self.runtime.spawn(async move {
             if control.until_done(tenure, &what, work).await {
                 // There is usually no receiver.
@@ -99,7 +100,8 @@ impl Control {
         work: &dyn Fn(Rc<Control>) -> Attempt<'a>,
     ) -> bool {
         let _end = self.begin_work();
-        let (retry, mut is_logged) = (self.retry(), false);
+        let retry = self.retry();
+        let mut is_logged = false;
         while let Err(error) = work(Rc::clone(self)).await {
             if self.is_closing() || self.catalogue.check(tenure).is_err() {
                 return false;
@@ -116,7 +118,8 @@ impl Control {
 
 /// Runs a future and also returns the time spent polling it.
 pub(super) async fn timed<R: Runtime, F: Future>(runtime: &R, work: F) -> (F::Output, Duration) {
-    let (mut work, mut worked_ns) = (pin!(work), 0);
+    let mut work = pin!(work);
+    let mut worked_ns = 0;
     let output = poll_fn(|context| {
         let from_ns = runtime.now_ns();
         let polled = work.as_mut().poll(context);
@@ -140,7 +143,8 @@ mod tests {
 
     #[test]
     fn time_spent_yielding_does_not_count_as_work() {
-        let (runtime, second) = (TestRuntime::new(1), Duration::from_secs(1));
+        let runtime = TestRuntime::new(1);
+        let second = Duration::from_secs(1);
         let work = timed(&runtime, runtime.sleep(second));
         let ((), worked) = runtime.block_on(&MemoryDisk::automatic(), work);
         assert_eq!((worked, runtime.now_ns()), (Duration::ZERO, second.as_nanos() as u64));

@@ -47,7 +47,8 @@ impl BackupController<'_> {
         change: Option<RecoveryChange>,
         max_wait: Duration,
     ) -> Result<Recovery, ControlError> {
-        let (name, began_ns) = (table_name(table)?, self.runtime.now_ns());
+        let name = table_name(table)?;
+        let began_ns = self.runtime.now_ns();
         let table = match change {
             Some(change) => self.set_recovery(name, change).await?,
             None => {
@@ -183,7 +184,8 @@ impl BackupController<'_> {
             tenure,
             format!("point-in-time recovery of table {name}"),
             move |control| {
-                let (name, _until_done) = (Rc::clone(&name), &end);
+                let name = Rc::clone(&name);
+                let _until_done = &end;
                 async move { control.backups().begin_recovery(tenure, id, &name).await }
             },
         );

@@ -327,7 +327,8 @@ impl Catalogue {
         for node in row.replaces.into_iter().chain((row.life == NodeStatus::Gone).then_some(row.id)) {
             for bound in self.security_rows(&format!("{MACHINE_PREFIX}{node}/")).await? {
                 let Some((_, key)) = split_machine_setting(&bound.name) else { continue };
-                let (name, revision) = (format!("{REVOKED_PREFIX}{key}"), self.shard.wall_ns() / 1_000_000);
+                let name = format!("{REVOKED_PREFIX}{key}");
+                let revision = self.shard.wall_ns() / 1_000_000;
                 if self.security(&name).await?.is_none() {
                     changes.push(put_setting(&SecurityRow { name, revision, value: bound.value }));
                 }
@@ -463,7 +464,8 @@ impl Catalogue {
     }
 
     async fn scan_stored(&self, prefix: Vec<u8>, visit: &mut VisitStored<'_>) -> Result<(), ControlError> {
-        let (upper, mut lower) = (prefix_end(&prefix), prefix);
+        let upper = prefix_end(&prefix);
+        let mut lower = prefix;
         loop {
             let request = RangeRequest {
                 lower: &lower,

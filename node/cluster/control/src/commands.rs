@@ -115,7 +115,8 @@ pub async fn feed_state<D: Disk, R: Runtime>(
     let sent =
         report.sent.into_iter().map(|(index, upto, is_filled)| IndexCursorState { index, upto, is_filled });
     let shards = report.shards.into_iter().map(shard_state);
-    let (feed, end) = (report.feed, report.end);
+    let feed = report.feed;
+    let end = report.end;
     Ok(FeedState { feed, lower, end, sent: sent.collect(), shards: shards.collect() })
 }
 
@@ -183,7 +184,8 @@ pub async fn member_state<D: Disk, R: Runtime>(
     generation: Generation,
 ) -> Option<MemberState> {
     let partition = shard.serving(id, generation)?;
-    let (state, members) = (partition.confirmed_report().await, partition.redirect().members);
+    let state = partition.confirmed_report().await;
+    let members = partition.redirect().members;
     let items = partition.items_unless_empty();
     Some(MemberState {
         member: state.member,

@@ -91,7 +91,8 @@ impl Control {
     pub fn new<D: Disk, R: Runtime>(parts: ControlParts<D, R>, partition: Rc<Partition<D, R>>) -> Control {
         let ControlParts { runtime, shard, members, reconfigurator, nodes, own, cluster, replace_after } =
             parts;
-        let (runtime, shard) = (DynRuntime::new(runtime), Rc::new(Local { shard, reconfigurator }));
+        let runtime = DynRuntime::new(runtime);
+        let shard = Rc::new(Local { shard, reconfigurator });
         Control::on(runtime, (shard, partition), members, nodes, own, cluster, replace_after)
     }
 
@@ -225,7 +226,9 @@ macro_rules! controller {
 
         impl $crate::control::Control {
             pub(crate) fn $accessor(self: &std::rc::Rc<Self>) -> $name<'_> {
-                let (catalogue, reports, runtime) = (&self.catalogue, &self.reports, &self.runtime);
+                let catalogue = &self.catalogue;
+                let reports = &self.reports;
+                let runtime = &self.runtime;
                 $name { control: self, catalogue, reports, runtime, $($field: &self.$field),* }
             }
         }

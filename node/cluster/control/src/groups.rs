@@ -77,7 +77,8 @@ impl<'a> GroupController<'a> {
         Run: Future<Output = Result<(), StepError>> + 'static,
     {
         let (sender, mut receiver) = mpsc::unbounded_channel();
-        let (mut left, mut waiting) = (FailedMembers::new(), SortedMap::new());
+        let mut left = FailedMembers::new();
+        let mut waiting = SortedMap::new();
         let mut leave = |(id, member), error| left.entry(id).or_default().push((member, error));
         for (row, descriptor) in members {
             let member = (row.id, descriptor.member);
@@ -87,7 +88,8 @@ impl<'a> GroupController<'a> {
                 continue;
             }
             waiting.insert(member, node);
-            let (sender, control) = (sender.clone(), Rc::clone(self.control));
+            let sender = sender.clone();
+            let control = Rc::clone(self.control);
             let run = work(Rc::clone(self.control), row, descriptor);
             self.runtime.spawn(async move {
                 let _end = control.begin_work();

@@ -44,7 +44,8 @@ impl HealthController<'_> {
     /// See [`crate::Control::describe_health`].
     pub(crate) async fn describe_health(self) -> Result<ClusterHealth, ControlError> {
         let census = self.census_for_status().await?;
-        let (state, mut problems) = (self.state_of(&census), census.problems.clone());
+        let state = self.state_of(&census);
+        let mut problems = census.problems.clone();
         self.health.add_jobs(&mut problems);
         let mut named: BTreeSet<PartitionId> =
             problems.replicas.iter().map(|replica| replica.partition).collect_by_insert();

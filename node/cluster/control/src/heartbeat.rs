@@ -153,7 +153,9 @@ impl Reporter {
             leaders: shard.leader_count() as u32,
             traffic: self.traffic.average as u64,
         };
-        let (place, incarnation, upto) = (self.own, self.incarnation, self.upto);
+        let place = self.own;
+        let incarnation = self.incarnation;
+        let upto = self.upto;
         ShardReport { place, incarnation, load, map_version, changed, upto, led: others }
     }
 
@@ -183,7 +185,8 @@ impl Reporter {
 
     /// The groups whose membership the catalogue does not know yet, up to the report limit.
     fn changed<D: Disk, R: Runtime>(&mut self, shard: &Shard<D, R>, now_ns: u64) -> Vec<GroupReport> {
-        let (mut changed, mut ack) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut ack = Vec::new();
         for &id in &self.unacked {
             if changed.len() == GROUPS_CHANGED_MAX {
                 break;
@@ -247,7 +250,10 @@ pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>
     call: impl Fn(ShardAddr, Rc<ShardReport>) -> Fut,
     has_reported: &Cell<bool>,
 ) -> RegistrationError {
-    let (watch, mut leader, mut seed, mut refused) = (shard.watch_led(), None, None, String::new());
+    let watch = shard.watch_led();
+    let mut leader = None;
+    let mut seed = None;
+    let mut refused = String::new();
     let mut outage = OutageLog::new(reporter.own, runtime.now_ns());
     loop {
         let report = reporter.report(shard, &watch, nodes.map().version, free_bytes(), runtime.now_ns());
@@ -291,7 +297,8 @@ async fn send_in_turn<Fut: Future<Output = Option<HeartbeatOutcome>>>(
     call: impl Fn(ShardAddr) -> Fut,
     unreachable: &mut Vec<ShardAddr>,
 ) -> (Option<(ShardAddr, HeartbeatOutcome)>, bool) {
-    let (mut targets, mut any_responded) = (Vec::new(), false);
+    let mut targets = Vec::new();
+    let mut any_responded = false;
     while let Some(place) = places.pop_front() {
         if targets.contains(&place) {
             continue;
@@ -344,7 +351,8 @@ mod tests {
 
     #[test]
     fn heartbeats_follow_leader_hints_and_try_no_shard_twice() {
-        let (runtime, targets) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let runtime = TestRuntime::new(1);
+        let targets = RefCell::new(Vec::new());
         let call = |at: ShardAddr| {
             targets.borrow_mut().push(at.node.0);
             let reply = match at.node.0 {

@@ -170,7 +170,8 @@ mod tests {
     use evenkeel_wire::message::MapNode;
 
     fn node(id: u32, port_base: u16) -> NodeAddress {
-        let (zone, host) = ("a".to_owned(), "127.0.0.1".to_owned());
+        let zone = "a".to_owned();
+        let host = "127.0.0.1".to_owned();
         NodeAddress { id: NodeId(id), zone, host, port_base, shards: 2 }
     }
 
@@ -241,7 +242,8 @@ mod tests {
 
     #[test]
     fn a_map_adds_nodes_and_moves_those_that_it_once_had_elsewhere() {
-        let (first, second) = (ShardAddr::default(), ShardAddr { node: NodeId(2), shard: ShardId(0) });
+        let first = ShardAddr::default();
+        let second = ShardAddr { node: NodeId(2), shard: ShardId(0) };
         let nodes = Nodes::new(vec![node(1, 9000)], vec![first]);
         let map = |port_base| {
             let known =

@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_node_tries_itself_first_and_then_the_hinted_leader() {
-        let (runtime, targets) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let runtime = TestRuntime::new(1);
+        let targets = RefCell::new(Vec::new());
         let call = |place: ShardAddr| {
             targets.borrow_mut().push(place.node.0);
             let reply = match place.node.0 {
@@ -146,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_rejection_ends_registration_and_timeouts_are_reported() {
-        let (runtime, silent) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let runtime = TestRuntime::new(1);
+        let silent = RefCell::new(Vec::new());
         let rejected = RegistrationError { reason: "no".to_owned(), is_removed: true };
         let call = |_| {
             let is_reported = !silent.borrow().is_empty();

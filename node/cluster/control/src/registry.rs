@@ -30,7 +30,8 @@ impl NodeController<'_> {
         let NodeAddress { id, zone, host, port_base, shards } = (&request.node).into();
         // The node archives nothing until a survey has told it the timeline.
         self.control.backups().request_survey();
-        let (store, replaces) = (u128::from(request.store), request.replaces.as_ref().map(NodeId::from));
+        let store = u128::from(request.store);
+        let replaces = request.replaces.as_ref().map(NodeId::from);
         let lock = self.catalogue.lock().await?;
         let rows = self.catalogue.nodes().await?;
         if let Some(successor) = rows.iter().find(|successor| successor.replaces == Some(id)) {
@@ -83,7 +84,8 @@ impl NodeController<'_> {
 
     /// All nodes as they are now, for the placement of new partitions.
     pub(crate) async fn nodes_to_place_on(self) -> Result<Vec<NodeView>, ControlError> {
-        let (rows, now_ns) = (self.catalogue.nodes().await?, self.runtime.now_ns());
+        let rows = self.catalogue.nodes().await?;
+        let now_ns = self.runtime.now_ns();
         let view = |node: NodeAddress| {
             if let Some(known) = self.reports.node(node.id, now_ns) {
                 return self.control.repair().node_view(known);

@@ -134,7 +134,8 @@ impl RepairController<'_> {
 
     async fn take_step(self, tenure: Tenure, step: Step, hold: &GroupGuard) -> Result<(), StepError> {
         let Some(row) = self.catalogue.partition_row(step.partition()).await? else { return Ok(()) };
-        let (partition, generation) = (row.id, row.generation);
+        let partition = row.id;
+        let generation = row.generation;
         let command = match step {
             Step::Replace { lost, to, kind, .. } => {
                 // Let operators distinguish repairs from moves.

@@ -120,7 +120,8 @@ impl RestoreController<'_> {
         query: &ArchivedRestoreTable,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let (began_ns, capacity) = (self.runtime.now_ns(), &IndexCapacity::of(command));
+        let began_ns = self.runtime.now_ns();
+        let capacity = &IndexCapacity::of(command);
         let mut table = self.control.tables().requested_table(&query.table, command.settings)?;
         table.settings.restored = Some((&query.restored).into());
         if !query.features.is_empty() {
@@ -397,7 +398,8 @@ impl RestoreController<'_> {
         self.catalogue.check(tenure)?;
         // One for the partition, and one that no table will ever have.
         let first = self.catalogue.take_ids(tenure, 2).await?;
-        let (former, range) = (lost.id, (lost.lower.clone(), lost.upper.clone()));
+        let former = lost.id;
+        let range = (lost.lower.clone(), lost.upper.clone());
         // Each id selects a different core.
         let row =
             place_content(&hosts, TableId(first / 2), first, [range]).pop().expect("one for each range");

@@ -27,7 +27,8 @@ impl SecurityController<'_> {
         self,
         request: &ArchivedChangeSecurity,
     ) -> Result<SecurityChanged, ControlError> {
-        let (name, value) = (request.name.as_str(), request.value.as_deref());
+        let name = request.name.as_str();
+        let value = request.value.as_deref();
         if !(1..=NAME_BYTES_MAX).contains(&name.len())
             || value.is_some_and(|value| value.len() > VALUE_BYTES_MAX)
         {

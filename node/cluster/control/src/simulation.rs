@@ -71,7 +71,8 @@ pub struct Simulation {
 
 /// Counts the rows decoded for one membership change, including the plans and censuses that follow it.
 pub fn rows_decoded_for_one_change(partitions: u64) -> Result<u64, String> {
-    let (transfer, replace_after) = (Duration::ZERO, Duration::ZERO);
+    let transfer = Duration::ZERO;
+    let replace_after = Duration::ZERO;
     let shape = Shape { nodes: 3, zones: 3, shards: 1, partitions, transfer, replace_after };
     let mut simulation = Simulation::new(shape, Duration::default);
     simulation.start()?;
@@ -229,7 +230,8 @@ impl Simulation {
             let commands = self.cluster.borrow().commands;
             // That many would move every replica and every leader twice.
             if self.idle_s() > idle_s_max || commands > 8 * (self.shape.partitions + 1) {
-                let (seconds, waiting) = (self.cost.simulated_s, self.control.reports.waiting());
+                let seconds = self.cost.simulated_s;
+                let waiting = self.control.reports.waiting();
                 return Err(format!(
                     "{failure} after {seconds} s and {commands} commands; blocked: {waiting:?}"
                 ));
@@ -242,10 +244,12 @@ impl Simulation {
     /// Lets time pass. The nodes send their heartbeats in turn, spread over each second.
     fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            let (from_ns, count) = (self.clock.now_ns(), self.cluster.borrow().node_count());
+            let from_ns = self.clock.now_ns();
+            let count = self.cluster.borrow().node_count();
             for id in 1..=count {
                 let reports = self.cluster.borrow_mut().reports(NodeId(id));
-                let (control, cluster) = (Rc::clone(&self.control), Rc::clone(&self.cluster));
+                let control = Rc::clone(&self.control);
+                let cluster = Rc::clone(&self.cluster);
                 self.clock.spawn(async move {
                     for message in reports {
                         if let Ok(ack) = control.handle_health_report(&message).await {
@@ -266,7 +270,8 @@ impl Simulation {
         &mut self,
         request: impl AsyncFnOnce(Rc<Control>) -> Result<T, ControlError> + 'static,
     ) -> Result<T, String> {
-        let (control, result) = (Rc::clone(&self.control), Rc::new(Cell::new(None)));
+        let control = Rc::clone(&self.control);
+        let result = Rc::new(Cell::new(None));
         let slot = Rc::clone(&result);
         self.clock.spawn(async move { slot.set(Some(request(control).await)) });
         self.clock.run_until(self.clock.now_ns());
@@ -294,7 +299,8 @@ impl Simulation {
         self.check_census()?;
         let cluster = Rc::clone(&self.cluster);
         let wrong = self.call(async move |control| {
-            let (view, cluster) = (control.catalogue.view().await?, cluster.borrow());
+            let view = control.catalogue.view().await?;
+            let cluster = cluster.borrow();
             let is_listed = |id, members| view.partition(id).is_some_and(|row| lists(row, members));
             let wrong = cluster
                 .groups()
@@ -308,8 +314,8 @@ impl Simulation {
             return Err(failure);
         }
         cluster.commands = 0;
-        let (transfers, rows_decoded) =
-            (std::mem::take(&mut cluster.transfers), self.control.take_rows_decoded());
+        let transfers = std::mem::take(&mut cluster.transfers);
+        let rows_decoded = self.control.take_rows_decoded();
         Ok(Cost { transfers, rows_decoded, ..std::mem::take(&mut self.cost) })
     }
 }

@@ -60,8 +60,9 @@ impl SplitController<'_> {
         split: &PlannedSplit,
         hold: Option<GroupGuard>,
     ) {
-        let (control, table, children) =
-            (Rc::clone(self.control), table.to_owned(), [split.left, split.right]);
+        let control = Rc::clone(self.control);
+        let table = table.to_owned();
+        let children = [split.left, split.right];
         assert!(split.left != split.right && !children.contains(&id), "children have ids of their own");
         self.splits.begin(children);
         self.runtime.spawn(async move {
@@ -79,7 +80,8 @@ impl SplitController<'_> {
         children: [PartitionId; 2],
         mut hold: Option<GroupGuard>,
     ) {
-        let (mut failures, mut backoff) = (0, Backoff::new(COMMAND_BACKOFF, COMMAND_BACKOFF_MAX));
+        let mut failures = 0;
+        let mut backoff = Backoff::new(COMMAND_BACKOFF, COMMAND_BACKOFF_MAX);
         let retry = self.control.shard.health().retry(Job::Split, id);
         while let Err(error) = self.try_split(tenure, table, id, hold.take()).await {
             if self.control.is_closing() || self.catalogue.check(tenure).is_err() {

@@ -174,7 +174,8 @@ impl TableController<'_> {
             drop(lock);
             return Box::pin(self.control.replicas().update_table(&old.name, &shared)).await;
         }
-        let (mut table, now_ms) = (old.clone(), self.control.now_ms());
+        let mut table = old.clone();
+        let now_ms = self.control.now_ms();
         if let Some(billing) = request.billing.as_ref() {
             table.pay_by(throughput(billing), now_ms);
         }
@@ -418,7 +419,8 @@ impl TableController<'_> {
 
     /// Activates a table once all its partitions have its features, so that no write misses its derived rows.
     async fn activate_when_propagated(self, tenure: Tenure, table: &TableRow) -> Result<(), StepError> {
-        let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
+        let id = table.id;
+        let name = Rc::<str>::from(table.name.as_str());
         let what = format!("index, stream and TTL settings of table {name}");
         let open = move |control: Rc<Control>| {
             let name = Rc::clone(&name);

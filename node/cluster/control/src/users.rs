@@ -71,7 +71,8 @@ impl UserController<'_> {
 
     /// See [`crate::Control::reseal_secret`].
     pub(crate) async fn reseal_secret(self, request: &ArchivedResealSecret) -> Result<(), ControlError> {
-        let (name, resealed) = (user_name(&request.name)?, access_key(&request.key, 0)?);
+        let name = user_name(&request.name)?;
+        let resealed = access_key(&request.key, 0)?;
         let lock = self.catalogue.lock().await?;
         let Some(mut user) = self.catalogue.user(name).await? else { return Ok(()) };
         let Some(key) = user.keys.iter_mut().find(|key| key.id == resealed.id) else { return Ok(()) };

@@ -83,7 +83,9 @@ fn put_partitions(map: &mut Map, count: u64) {
 
 /// Syncs a part of a map with another. Returns the number of requests and the milliseconds taken.
 fn follow(follower: &mut Map, leader: &Map, part: MapPart) -> (u64, f64) {
-    let (start, mut queries, mut comparison) = (Instant::now(), 0, Comparison::new(part));
+    let start = Instant::now();
+    let mut queries = 0;
+    let mut comparison = Comparison::new(part);
     while let Some(question) = comparison.question(follower, false) {
         comparison.take(follower, &leader.compare(&question, Slot(1)));
         queries += 1;

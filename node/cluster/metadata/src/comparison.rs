@@ -130,7 +130,8 @@ impl Map {
     /// Subdivides a range into parts with about equal entry counts.
     fn parts(&self, part: MapPart, range: &HashedRange, count: usize) -> Vec<HashedRange> {
         let (tree, _) = self.tree(part);
-        let (first, size) = (tree.rank(&range.lower), count.div_ceil(PARTS));
+        let first = tree.rank(&range.lower);
+        let size = count.div_ceil(PARTS);
         let ends = (first + size..first + count).step_by(size);
         let ends = ends.filter_map(|at| Some(tree.from(at).next()?.key_suffix(0)));
         let mut lower = range.lower.clone();

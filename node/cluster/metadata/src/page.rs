@@ -199,7 +199,8 @@ impl Page {
         let Some(rest) = key.strip_prefix(self.shared()) else {
             return Err(if key < self.shared() { 0 } else { self.len() });
         };
-        let (slots, head) = (self.slots(), head(rest));
+        let slots = self.slots();
+        let head = head(rest);
         let head_of = |&[_, head]: &Slot| u32::from_le_bytes(head);
         // Read all slots, so that no cache line load depends on another.
         let before = slots.iter().map(|slot| u32::from(head_of(slot) < head));

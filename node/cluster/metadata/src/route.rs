@@ -54,7 +54,8 @@ pub(crate) fn read(mut route: &[u8], to: &mut PartitionLocation) {
     to.copies.clear();
     to.logs.clear();
     while !route.is_empty() {
-        let (node, shard) = (varint::read(&mut route) as u32, varint::read(&mut route) as u16);
+        let node = varint::read(&mut route) as u32;
+        let shard = varint::read(&mut route) as u16;
         let replicas = if to.copies.len() < replica_count { &mut to.copies } else { &mut to.logs };
         replicas.push(ShardAddr { node: NodeId(node), shard: ShardId(shard) });
     }
@@ -106,7 +107,8 @@ mod tests {
             let (table, lower, upper, copies, logs) = Default::default();
             hashes(b"key", &write(&PartitionLocation { table, lower, upper, word, copies, logs }))
         };
-        let (one, other) = (hashed(7, 1), hashed(7, 2));
+        let one = hashed(7, 1);
+        let other = hashed(7, 2);
         assert!(one[PARTITION_HASH] == other[PARTITION_HASH] && one[ROUTE_HASH] != other[ROUTE_HASH]);
         let another = hashed(8, 1);
         assert!(one[PARTITION_HASH] != another[PARTITION_HASH] && one[ROUTE_HASH] != another[ROUTE_HASH]);

@@ -121,7 +121,8 @@ fn the_children_take_the_place_of_a_partition_and_a_deleted_table_leaves_nothing
 #[test]
 fn the_newest_route_version_wins_and_only_the_catalogue_adds_partitions() {
     let mut map = berths();
-    let (newer, older) = (route_version_of(&map, b"a", 2, 1), route_version_of(&map, b"a", 1, 2));
+    let newer = route_version_of(&map, b"a", 2, 1);
+    let older = route_version_of(&map, b"a", 1, 2);
     assert!(map.merge_route(&newer) && !map.merge_route(&older) && !map.merge_route(&newer));
     put_partition(&mut map, 5, 6, b"");
     assert_eq!(map.owner(TableId(5), b"a"), Some(newer.clone()), "its row is older");
@@ -219,7 +220,8 @@ fn maps_converge_with_few_requests_if_little_differs() {
 
 #[test]
 fn an_older_route_version_is_ignored() {
-    let (mut one, other) = (berths(), berths());
+    let mut one = berths();
+    let other = berths();
     let update = route_version_of(&one, b"a", 1, 2);
     assert!(one.merge_route(&update));
     follow(&mut one, &other);
@@ -228,7 +230,8 @@ fn an_older_route_version_is_ignored() {
 
 #[test]
 fn response_size_is_bounded_regardless_of_row_size() {
-    let (mut leader, mut follower) = (Map::new(), Map::new());
+    let mut leader = Map::new();
+    let mut follower = Map::new();
     for user in 0..40 {
         let secret = AttributeValue::B(vec![user; 100_000]);
         leader
@@ -246,7 +249,8 @@ fn response_size_is_bounded_regardless_of_row_size() {
 
 #[test]
 fn a_row_of_a_newer_format_is_propagated_until_deleted() {
-    let (mut leader, mut follower) = (berths(), Map::new());
+    let mut leader = berths();
+    let mut follower = Map::new();
     let strange = encode_item(&Attributes::from_iter([("status", AttributeValue::S("SLEEPING".to_owned()))]));
     for name in ["later", "berths"] {
         assert!(leader.put(&table_key(name), &strange).is_err());
@@ -261,7 +265,8 @@ fn a_row_of_a_newer_format_is_propagated_until_deleted() {
 
 #[test]
 fn a_remnant_takes_over_the_routes_of_its_table_or_reports_them_missing() {
-    let (mut map, remnant) = (berths(), "berths:#deleted-5");
+    let mut map = berths();
+    let remnant = "berths:#deleted-5";
     put_table(&mut map, 5, remnant);
     put_table(&mut map, 8, "berths");
     assert_eq!((owner(&map, 5, b"z"), map.take_missing_routes()), (Some(7), false));

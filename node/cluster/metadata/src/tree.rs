@@ -174,7 +174,8 @@ impl Tree {
 
     /// Sums the entries before a key. `of_page` does so within the key's page.
     fn before(&self, key: &[u8], of_page: impl Fn(&Page, usize) -> Sum) -> Sum {
-        let (mut node, mut sum) = (&self.root, Sum::default());
+        let mut node = &self.root;
+        let mut sum = Sum::default();
         loop {
             match node {
                 Node::Page(page) => {
@@ -201,7 +202,8 @@ impl Tree {
             page.entries().take(before).fold(Sum::default(), |sum, entry| sum + entry.sum(self.hash))
         };
         let until = |key: &[u8]| self.before(key, of_page);
-        let (begin, end) = (until(lower), upper.map_or_else(|| self.total.sum, until));
+        let begin = until(lower);
+        let end = upper.map_or_else(|| self.total.sum, until);
         if begin.entries < end.entries { end - begin } else { Sum::default() }
     }
 
@@ -329,7 +331,8 @@ mod tests {
             changes in prop::collection::vec((key(), 0u8..5), 1..800),
             keys in prop::collection::vec(key(), 2..50),
         ) {
-            let (mut tree, mut model) = (Tree::new(hash), Model::new());
+            let mut tree = Tree::new(hash);
+            let mut model = Model::new();
             for (key, value) in changes {
                 if value == 0 {
                     tree.remove(&key);

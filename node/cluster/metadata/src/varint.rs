@@ -11,7 +11,8 @@ pub(crate) fn write(to: &mut Vec<u8>, mut value: u64) {
 /// Takes an integer from the front of bytes that [`write`] has made.
 #[inline]
 pub(crate) fn read(from: &mut &[u8]) -> u64 {
-    let (mut value, mut shift) = (0, 0);
+    let mut value = 0;
+    let mut shift = 0;
     loop {
         let (&byte, rest) = from.split_first().expect("an integer ends with a byte below 0x80");
         *from = rest;
@@ -31,7 +32,8 @@ mod tests {
     proptest! {
         #[test]
         fn integers_are_read_as_they_were_written(value: u64, shift in 0u32..64) {
-            let (value, mut bytes) = (value >> shift, Vec::new());
+            let value = value >> shift;
+            let mut bytes = Vec::new();
             write(&mut bytes, value);
             write(&mut bytes, 5);
             let mut left = bytes.as_slice();

@@ -107,7 +107,8 @@ impl Generator {
     fn update(&mut self, item: &Attributes) -> Update {
         let mut update = Update::default();
         for _ in 0..self.below(8) {
-            let (path, mut longer) = (self.path(item), update.clone());
+            let path = self.path(item);
+            let mut longer = update.clone();
             if update.targets().any(|other| other.steps().iter().zip(path.steps()).all(|(a, b)| a == b)) {
                 continue;
             }
@@ -172,8 +173,10 @@ proptest! {
         let mut generator = Generator(seed);
         let before = generator.attributes(3, 2);
         let update = generator.update(&before);
-        let (program, archive) = (update.encode(), encode_item(&before));
-        let (program, expected) = (UpdateView::check(&program).unwrap(), reference::updated(&update, &before));
+        let program = update.encode();
+        let archive = encode_item(&before);
+        let program = UpdateView::check(&program).unwrap();
+        let expected = reference::updated(&update, &before);
         let view = ItemView::check(&archive).unwrap();
         prop_assert_eq!(program.apply(Some(&view), &view), expected.clone().map(Some), "{:?}", update);
         let item = Item::from(&view);
@@ -185,11 +188,14 @@ proptest! {
         let mut generator = Generator(seed);
         let attributes = generator.attributes(3, 2);
         let condition = generator.condition(&attributes);
-        let (program, archive) = (condition.encode(), encode_item(&attributes));
-        let (program, expected) = (ConditionView::check(&program).unwrap(), reference::holds(&condition, &attributes));
+        let program = condition.encode();
+        let archive = encode_item(&attributes);
+        let program = ConditionView::check(&program).unwrap();
+        let expected = reference::holds(&condition, &attributes);
         let view = ItemView::check(&archive).unwrap();
         prop_assert_eq!(program.holds(Some(&view)), expected, "{:?}", condition);
-        let (item, mut evaluator) = (Item::from(&view), program.evaluator());
+        let item = Item::from(&view);
+        let mut evaluator = program.evaluator();
         prop_assert_eq!((0..20).find_map(|_| evaluator.step(Some(&item), &mut 1)), Some(expected));
         prop_assert_eq!(evaluator.matches(None), reference::holds(&condition, &Attributes::default()));
     }
@@ -198,7 +204,8 @@ proptest! {
 #[test]
 fn a_step_ends_after_one_pass_over_a_value_that_exceeds_its_budget() {
     let item = encode(&Attributes::from_iter([("list", L(vec![Null; 2000]))]));
-    let (item, mut condition) = (Item::read(&item).unwrap(), Condition::absent("list"));
+    let item = Item::read(&item).unwrap();
+    let mut condition = Condition::absent("list");
     for _ in 0..150 {
         condition.test(Test::Contains(Operand::Path(Path::attribute("list")), Operand::Value(Bool(true))));
         condition.combine(Logic::Or);

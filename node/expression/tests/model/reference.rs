@@ -63,7 +63,8 @@ fn merged(
     adds: bool,
 ) -> Result<Option<AttributeValue>, UpdateError> {
     fn sets<T: Ord + Clone>(a: Vec<T>, b: Vec<T>, adds: bool) -> Option<Vec<T>> {
-        let (a, b) = (BTreeSet::from_iter(a), BTreeSet::from_iter(b));
+        let a = BTreeSet::from_iter(a);
+        let b = BTreeSet::from_iter(b);
         Some(Vec::from_iter(if adds { &a | &b } else { &a - &b })).filter(|set| !set.is_empty())
     }
     Ok(match (found, value.clone()) {
@@ -79,7 +80,9 @@ fn merged(
 
 /// Operands see the old item. Writes follow in path order, and removals in reverse.
 pub fn updated(update: &Update, item: &Attributes) -> Result<Attributes, UpdateError> {
-    let (mut writes, mut removed, mut root) = (Vec::new(), Vec::new(), M(item.as_slice().to_vec()));
+    let mut writes = Vec::new();
+    let mut removed = Vec::new();
+    let mut root = M(item.as_slice().to_vec());
     for action in &update.actions {
         match action {
             Action::Set(_, number) => writes.push((action, operand(update, *number, item)?)),

@@ -297,7 +297,8 @@ impl Pairings {
     /// # Errors
     /// A message for the user.
     pub fn check(&self, region: &str, table: &str) -> Result<&PeerRegion, String> {
-        let (peer, own) = (self.require(region)?, self.name().unwrap_or("this cluster"));
+        let peer = self.require(region)?;
+        let own = self.name().unwrap_or("this cluster");
         peer.allows(table).then_some(peer).ok_or_else(|| {
             format!(
                 "{own} does not allow table {table} to be replicated with {region}; add it with `evenkeel region pair \

@@ -47,7 +47,8 @@ impl PartitionSettings {
 impl TableRow {
     /// The settings to send to its partitions.
     pub fn for_partitions(&self) -> PartitionSettings {
-        let (version, throughput) = (self.version, self.throughput);
+        let version = self.version;
+        let throughput = self.throughput;
         PartitionSettings { version, throughput, on_demand_max: self.settings.on_demand_max }
     }
 
@@ -132,7 +133,8 @@ mod tests {
 
     #[test]
     fn only_partition_settings_bump_the_version() {
-        let (mut row, none) = (table(), TableFeatures::default());
+        let mut row = table();
+        let none = TableFeatures::default();
         let before = row.for_partitions();
         row.deletion_protection = !row.deletion_protection;
         assert!(!row.count_change(before, &none, 9));
@@ -148,7 +150,8 @@ mod tests {
         row.features.expiry = Some(Expiry { attribute: "until".into() });
         assert!(row.count_change(before, &none, 20));
         assert_eq!((row.version, row.features.version), (20, 20));
-        let (before, were) = (row.for_partitions(), row.features.clone());
+        let before = row.for_partitions();
+        let were = row.features.clone();
         row.features.told = 20;
         assert!(!row.count_change(before, &were, 30), "who knows them is of no interest to partitions");
     }

@@ -284,7 +284,8 @@ mod tests {
         assert!(
             one.allow_any("logs-") && !one.allow_any("orders") && !one.allow_everywhere(Permission::Manage)
         );
-        let (all, nothing) = (rights("all").unwrap(), rights("nothing").unwrap());
+        let all = rights("all").unwrap();
+        let nothing = rights("nothing").unwrap();
         for right in Permission::ALL {
             assert!(all.allow(right, "orders") && all.allow_everywhere(right));
             assert!(!nothing.allow(right, "orders") && !nothing.allow_any("orders"));

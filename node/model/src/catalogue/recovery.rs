@@ -122,7 +122,8 @@ mod tests {
             assert_eq!(encode_item_key(&schema, &row.to_attributes()), Some(recovery_key(row.table)));
             assert!(recovery_key(row.table).starts_with(&recoveries_prefix()));
         }
-        let (cluster, table) = (ClusterId(u128::MAX), TableId(5));
+        let cluster = ClusterId(u128::MAX);
+        let table = TableId(5);
         let source = Source { cluster, table, partition: PartitionId(6), time: Timestamp(u64::MAX) };
         let row = OriginRow { partition: PartitionId(9), source };
         assert_eq!(OriginRow::from_attributes(&row.to_attributes()), Ok(row));

@@ -157,8 +157,8 @@ mod tests {
     #[test]
     fn a_users_prefix_excludes_users_with_longer_names() {
         let row = |user| SecurityRow { name: user_security_name(user, "a/b"), revision: 7, value: vec![0] };
-        let (rows, start) =
-            (SecurityRows::from_iter(["an", "ann", "anna"].map(row)), user_security_name("ann", ""));
+        let rows = SecurityRows::from_iter(["an", "ann", "anna"].map(row));
+        let start = user_security_name("ann", "");
         assert!(rows.with_prefix(&start).eq([&row("ann")]));
         let is_within = |user| security_key(&row(user).name).starts_with(&security_prefix_of(&start));
         assert_eq!(["an", "ann", "anna"].map(is_within), [false, true, false]);

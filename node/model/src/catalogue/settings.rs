@@ -176,7 +176,8 @@ impl TableRow {
     pub fn warm(&self) -> Throughput {
         let none = Throughput { read_units: 0, write_units: 0 };
         let on_demand = self.on_demand_since_ms.map_or(none, |_| WARM_ON_DEMAND);
-        let (reserved, given) = (self.throughput.unwrap_or(none), self.settings.warm);
+        let reserved = self.throughput.unwrap_or(none);
+        let given = self.settings.warm;
         let most = |units: [u64; 3]| units.into_iter().max().unwrap_or_default();
         Throughput {
             read_units: most([on_demand.read_units, reserved.read_units, given.read_units.unwrap_or(0)]),

@@ -38,7 +38,8 @@ pub struct RetiredStream {
 impl RetiredStream {
     /// Retires a stream of this table.
     pub fn new(table: &TableRow, stream: Stream, retired_ms: u64) -> RetiredStream {
-        let (stream, version) = (Stream { is_on: false, ..stream }, table.version);
+        let stream = Stream { is_on: false, ..stream };
+        let version = table.version;
         let features =
             TableFeatures { version, told: version, stream: Some(stream), ..TableFeatures::default() };
         let table =

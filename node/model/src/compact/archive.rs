@@ -67,9 +67,12 @@ impl ArchiveWriter {
 
     /// A sender converts items that no node has validated yet, so this limits its recursion and checks the types in sets.
     fn container(&mut self, container: Value<'_>, levels: usize) -> Option<()> {
-        let (start, first_record, first_pointer) =
-            (self.bytes.len(), self.records.len(), self.pointers.len());
-        let (kind, mut entries, mut count) = (container.kind(), container.entries().iter(), 0);
+        let start = self.bytes.len();
+        let first_record = self.records.len();
+        let first_pointer = self.pointers.len();
+        let kind = container.kind();
+        let mut entries = container.entries().iter();
+        let mut count = 0;
         while let Some(entry) = entries.next() {
             match (kind, entry.kind()) {
                 (Kind::List, _) => self.value(entry, levels.checked_sub(1)?)?,
@@ -106,7 +109,8 @@ impl ArchiveWriter {
     #[inline(always)]
     fn string(&mut self, string: &[u8]) {
         let string = if string.is_ascii() { string } else { text(string).as_bytes() };
-        let (length, at) = (string.len(), self.records.len());
+        let length = string.len();
+        let at = self.records.len();
         if length <= FIELD_BYTES {
             let padded = string.iter().rfold(u64::MAX, |rest, &byte| rest << 8 | u64::from(byte));
             return self.records.extend_from_slice(&padded.to_le_bytes());

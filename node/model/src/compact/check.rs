@@ -54,9 +54,13 @@ fn value_bytes(value: Value<'_>, levels: usize) -> Option<usize> {
 
 /// The number and the total size of a valid container's entries.
 fn entries(container: Value<'_>, levels: usize) -> Option<(usize, usize)> {
-    let (kind, list) = (container.kind(), container.entries());
+    let kind = container.kind();
+    let list = container.entries();
     let has_table = container.payload().len() > SCANNED_BYTES_MAX;
-    let (mut rest, mut previous, mut count, mut bytes) = (list.iter(), None::<Value<'_>>, 0usize, 0);
+    let mut rest = list.iter();
+    let mut previous = None::<Value<'_>>;
+    let mut count = 0usize;
+    let mut bytes = 0;
     while !rest.0.is_empty() {
         if has_table && count > 0 && count.is_multiple_of(STRIDE) {
             let offset = list.encoded().len() - rest.0.len();

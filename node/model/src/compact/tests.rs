@@ -46,7 +46,8 @@ fn any_value() -> impl Strategy<Value = AttributeValue> {
 
 /// Returns the encoded attributes' length per byte of DynamoDB size.
 fn assert_exact(attributes: &Attributes) -> f64 {
-    let (mut compact, mut archive) = (encode(attributes), encode_item(attributes));
+    let mut compact = encode(attributes);
+    let mut archive = encode_item(attributes);
     let item = Item::check(&compact).unwrap();
     assert!(item.to_attributes() == *attributes);
     assert_eq!(item.header().item_bytes as usize, attributes.size_bytes());
@@ -150,7 +151,8 @@ fn both_versions_accept_the_same_items() {
     let invalid = [Ss(vec![]), Ns(vec![]), Bs(vec![]), Ns(vec![Number::ZERO; 2]), M(vec![twice; 2])];
     let large = [1, 0].map(|less| B(vec![0; ITEM_BYTES_MAX - less]));
     for attributes in deep.chain(invalid).chain(large).map(item_of) {
-        let (compact, is_valid) = (encode(&attributes), ItemView::check(&encode_item(&attributes)).is_ok());
+        let compact = encode(&attributes);
+        let is_valid = ItemView::check(&encode_item(&attributes)).is_ok();
         assert_eq!(Item::check(&compact).is_ok(), is_valid);
         assert_eq!(ItemView::check(&Format::Archive.convert(&compact)).is_ok(), is_valid);
     }
@@ -195,9 +197,13 @@ fn the_writer_sorts_names_and_sets_and_rejects_duplicates() {
 
 #[test]
 fn packed_rows_changes_and_outlines_are_converted() {
-    let (archive, compact) = (encode_item(&everything()), encode(&everything()));
+    let archive = encode_item(&everything());
+    let compact = encode(&everything());
     let change = |old: &[u8], new: &[u8]| {
-        let (cause, index, old, new) = (Cause::Expiry, TableId(1), Some(old), Some(new));
+        let cause = Cause::Expiry;
+        let index = TableId(1);
+        let old = Some(old);
+        let new = Some(new);
         let change =
             Change { cause, stream: 1, index, key: b"k", old, old_is_whole: true, new, new_is_whole: true };
         let mut row = change.encode();

@@ -148,7 +148,8 @@ impl Writer {
         }
         let payload = reserved.end..self.bytes.len();
         let (head, head_bytes) = head(kind as u8, payload.len());
-        let (start, end) = (reserved.start + head_bytes, reserved.start + head_bytes + payload.len());
+        let start = reserved.start + head_bytes;
+        let end = reserved.start + head_bytes + payload.len();
         if start != payload.start {
             self.bytes.resize(end.max(payload.end), 0);
             self.bytes.copy_within(payload, start);
@@ -217,8 +218,10 @@ impl Writer {
     }
 
     fn append_table(&mut self, start: usize, kind: Kind) {
-        let (end, width) = (self.bytes.len(), values_per_entry(kind));
-        let (mut at, mut values) = (start, 0);
+        let end = self.bytes.len();
+        let width = values_per_entry(kind);
+        let mut at = start;
+        let mut values = 0;
         while at < end {
             let mut rest = Elements(&self.bytes[at..end]);
             let skipped = skip(&mut rest, STRIDE * width);
@@ -232,7 +235,8 @@ impl Writer {
     /// Sorts the entries from `start` on by their first values. Returns whether those are distinct.
     fn sort(&mut self, start: usize, kind: Kind) -> bool {
         let Writer { bytes, spans, .. } = self;
-        let (end, mut rest) = (bytes.len(), Elements(&bytes[start..]));
+        let end = bytes.len();
+        let mut rest = Elements(&bytes[start..]);
         spans.clear();
         spans.extend(std::iter::from_fn(|| {
             let entry_start = end - rest.0.len();

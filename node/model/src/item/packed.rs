@@ -115,7 +115,9 @@ impl<'a> Unpacker<'a> {
     }
 
     fn container(&mut self, variant: u8, at: usize, level: usize) -> Option<()> {
-        let (count, member_bytes, mut member) = (self.length()?, member_bytes(variant, level)?, self.end);
+        let count = self.length()?;
+        let member_bytes = member_bytes(variant, level)?;
+        let mut member = self.end;
         let first = step_back(&mut self.end, count * member_bytes)?;
         self.set(at, first.wrapping_sub(at), count)?;
         while member > first {
@@ -133,7 +135,8 @@ impl<'a> Unpacker<'a> {
 
     fn value(&mut self, at: usize, level: usize) -> Option<()> {
         self.row[at] = self.byte()?;
-        let (variant, at) = (self.row[at], at + 1);
+        let variant = self.row[at];
+        let at = at + 1;
         match variant {
             STRING => self.string(at),
             NUMBER => {
@@ -199,7 +202,8 @@ impl<'a> Unpacker<'a> {
     }
 
     fn length(&mut self) -> Option<usize> {
-        let (mut length, mut shift) = (0, 0);
+        let mut length = 0;
+        let mut shift = 0;
         while shift < u32::BITS {
             let byte = self.byte()?;
             length |= usize::from(byte & 0x7F) << shift;
@@ -238,7 +242,8 @@ mod tests {
 
     #[test]
     fn the_worst_items_stay_within_the_limits() {
-        let (empty, far) = (String::new(), Number::parse("-1e-130").unwrap());
+        let empty = String::new();
+        let far = Number::parse("-1e-130").unwrap();
         let elements =
             [S(empty.clone()), N(Number::ZERO), N(far), Ns(vec![Number::ZERO]), Ss(vec![empty.clone()])];
         let lists = elements.map(|element| {
@@ -274,7 +279,9 @@ mod tests {
         let item = encode_item(&everything());
         let saved_bytes = item.len() - round_trip(&item).len();
         for (old, new) in [(Some(&item[..]), Some(&item[..])), (Some(&item), None), (None, Some(&item))] {
-            let (cause, index, key) = (Cause::Request, TableId(1), b"key");
+            let cause = Cause::Request;
+            let index = TableId(1);
+            let key = b"key";
             let row =
                 Change { cause, stream: 1, index, key, old, old_is_whole: true, new, new_is_whole: true }
                     .encode();

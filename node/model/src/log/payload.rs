@@ -89,7 +89,8 @@ impl<'a> Payload<'a> {
     #[inline]
     fn encoded(self) -> impl Iterator<Item = EncodedOperation<'a>> {
         // Only operations before `sources` can be items.
-        let (mut sources, mut last_match) = (0, 0);
+        let mut sources = 0;
+        let mut last_match = 0;
         self.operations.iter().enumerate().map(move |(index, operation)| {
             let (key, image) = match operation {
                 Operation::Put { key, image } => (key, image),
@@ -183,7 +184,8 @@ pub(crate) fn payload_parts(payload: &[u8]) -> Result<(usize, usize, &[u8]), Rec
     if payload.len() < OPERATIONS_HEADER_BYTES {
         return Err(RecordFault { what: "entry length", found: payload.len() as u64 });
     }
-    let (count, metadata_bytes) = (u32_at(payload, 0) as usize, u32_at(payload, 4) as usize);
+    let count = u32_at(payload, 0) as usize;
+    let metadata_bytes = u32_at(payload, 4) as usize;
     let rest = &payload[OPERATIONS_HEADER_BYTES..];
     if count > rest.len() / OPERATION_HEADER_BYTES {
         return Err(RecordFault { what: "operation count", found: count as u64 });
@@ -251,8 +253,8 @@ mod tests {
     #[test]
     fn a_source_must_be_an_earlier_item() {
         let operations = transaction(1);
-        let (mut bytes, last) =
-            (encode(&operations, true), encode(&operations[..2], true).len() - b"note".len());
+        let mut bytes = encode(&operations, true);
+        let last = encode(&operations[..2], true).len() - b"note".len();
         for source in [1, 2, 200] {
             bytes[last + 1] = source;
             assert_eq!(read_payload(&bytes), Err(RecordFault { what: "image source", found: source.into() }));

@@ -29,7 +29,8 @@ fn item<const COUNT: usize>(pairs: [(&str, AttributeValue); COUNT]) -> Item<'sta
 
 #[test]
 fn rows_are_frozen_and_charged_only_when_they_change() {
-    let (index, hash) = (index(), || ("h", S("a".into())));
+    let index = index();
+    let hash = || ("h", S("a".into()));
     let whole = item([hash(), ("v", list(&["1", "-0.10000000001"])), ("other", Null)]);
     let row = item([hash(), ("v", B(vec![0, 0, 0x80, 0x3F, 0xCD, 0xCC, 0xCC, 0xBD]))]);
     assert_eq!(index.row(&schema(), &whole).unwrap(), row.bytes());
@@ -42,9 +43,11 @@ fn rows_are_frozen_and_charged_only_when_they_change() {
 
 #[test]
 fn an_item_at_the_size_limit_has_a_valid_row() {
-    let (index, zeros) = (VectorIndex::new("near", "v", 4096, Distance::Cosine), list(&["0"; 4096]));
+    let index = VectorIndex::new("near", "v", 4096, Distance::Cosine);
+    let zeros = list(&["0"; 4096]);
     let full = item([("p", B(vec![0; ITEM_BYTES_MAX - 2 - zeros.size_bytes()])), ("v", zeros)]);
-    let (row, mut vector) = (index.row(&schema(), &full).unwrap(), Vec::new());
+    let row = index.row(&schema(), &full).unwrap();
+    let mut vector = Vec::new();
     assert!(index.read_vector(&Item::check(&row).unwrap(), &mut vector));
     assert_eq!(vector, vec![0.0; 4096]);
 }

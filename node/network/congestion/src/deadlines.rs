@@ -58,7 +58,8 @@ impl<T: Copy + PartialOrd> Deadlines<T> {
     }
 
     fn earlier_child(&self, at: usize) -> Option<usize> {
-        let (left, right) = (self.heap.get(2 * at + 1)?, self.heap.get(2 * at + 2));
+        let left = self.heap.get(2 * at + 1)?;
+        let right = self.heap.get(2 * at + 2);
         Some(2 * at + 1 + usize::from(right.is_some_and(|right| right.0 < left.0)))
     }
 
@@ -75,11 +76,13 @@ mod tests {
 
     #[test]
     fn deadlines_match_a_plain_list() {
-        let (mut deadlines, mut model, mut random) =
-            (Deadlines::default(), [None; 50], evenkeel_host::random::Random(1));
+        let mut deadlines = Deadlines::default();
+        let mut model = [None; 50];
+        let mut random = evenkeel_host::random::Random(1);
         let mut below = |end: usize| random.index(end);
         for now in 0..20_000 {
-            let (handle, deadline) = (below(model.len()), (below(5) > 0).then_some(now + below(200)));
+            let handle = below(model.len());
+            let deadline = (below(5) > 0).then_some(now + below(200));
             model[handle] = deadline;
             deadlines.set(ConnectionHandle(handle), deadline);
             while let Some(due) = deadlines.pop_due(now) {
@@ -104,7 +107,8 @@ mod tests {
     #[test]
     fn an_expiry_does_not_visit_all_connections() {
         for connections in [2_000_usize, 20_000] {
-            let (comparisons, mut deadlines) = (Cell::new(0), Deadlines::default());
+            let comparisons = Cell::new(0);
+            let mut deadlines = Deadlines::default();
             let time = |time| Counted(time, &comparisons);
             (0..connections).for_each(|at| deadlines.set(ConnectionHandle(at), Some(time(at))));
             comparisons.set(0);

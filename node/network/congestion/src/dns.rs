@@ -93,7 +93,8 @@ impl DnsCache {
         let is_fresh = entries.resolved_at.is_some_and(|resolved_at| resolved_at.elapsed() < self.ttl);
         if !is_fresh && !entries.is_pending {
             entries.is_pending = true;
-            let (names, asked) = (Arc::clone(self), name.to_owned());
+            let names = Arc::clone(self);
+            let asked = name.to_owned();
             let thread = std::thread::Builder::new().name("names".to_owned());
             if let Err(error) = thread.spawn(move || names.refresh(&asked)) {
                 entries.take(Err(error));

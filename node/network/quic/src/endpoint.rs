@@ -135,7 +135,8 @@ impl EndpointState {
     ///
     /// Canaries have their routers' certificates, so those may use the operators' reserve too.
     pub fn confirm_class(&self, connection: &ConnectionState) -> bool {
-        let (roles, declared) = (connection.roles.get(), connection.class.get());
+        let roles = connection.roles.get();
+        let declared = connection.class.get();
         let is_operator =
             [Role::Admin, Role::Router, Role::Console].into_iter().any(|role| roles.contains(role));
         let class = match declared {
@@ -362,7 +363,8 @@ impl Endpoint {
             return Err(ConnectError::TooMany { max: state.limits.peer_connections_max });
         }
         let begun = {
-            let (now, mut client) = (state.core.now(), state.client.borrow().clone());
+            let now = state.core.now();
+            let mut client = state.client.borrow().clone();
             class.declare(&mut client);
             state.proto.borrow_mut().connect(now, client, address, server_name)
         };

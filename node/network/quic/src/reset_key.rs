@@ -73,7 +73,9 @@ mod tests {
 
     #[test]
     fn equal_keys_sign_alike_and_others_do_not() {
-        let (key, same, other) = (ResetKey::new(&[1; 32]), ResetKey::new(&[1; 32]), ResetKey::new(&[2; 32]));
+        let key = ResetKey::new(&[1; 32]);
+        let same = ResetKey::new(&[1; 32]);
+        let other = ResetKey::new(&[2; 32]);
         let mut signature = [0; SIGNATURE_BYTES];
         key.sign(b"id", &mut signature);
         assert!(same.verify(b"id", &signature).is_ok());
@@ -85,7 +87,8 @@ mod tests {
 
     #[test]
     fn the_secret_is_that_of_the_private_key() {
-        let (one, other) = (rcgen::KeyPair::generate().unwrap(), rcgen::KeyPair::generate().unwrap());
+        let one = rcgen::KeyPair::generate().unwrap();
+        let other = rcgen::KeyPair::generate().unwrap();
         let secret = reset_key(one.serialize_pem().as_bytes()).unwrap();
         assert_eq!(secret, reset_key(&one.serialize_der()).unwrap());
         assert_ne!(secret, reset_key(other.serialize_pem().as_bytes()).unwrap());

@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn a_generation_is_part_of_the_user() {
-        let (user, [first, second]) = (user_name("dan"), ["17", "18"].map(generation_name));
+        let user = user_name("dan");
+        let [first, second] = ["17", "18"].map(generation_name);
         assert_eq!(user_in([&*first, &user].into_iter()).as_deref(), Some("dan/17"));
         assert_eq!(user_in([&*first, &second, &user].into_iter()).as_deref(), Some(""));
     }

@@ -39,7 +39,8 @@ fn body(bytes: usize, seed: usize) -> Vec<u8> {
 #[test]
 fn frames_of_any_size_come_back_on_their_lane_in_order() {
     on_a_core(|core| async move {
-        let (asking, echoing) = (Recorder::silent(), Recorder::echoing());
+        let asking = Recorder::silent();
+        let echoing = Recorder::echoing();
         let (client, server) = endpoints(&core, "router.evenkeel", &asking, &echoing);
         let connection = connect(&client, &server).await;
         let sizes = [0, 1, 47, 48, 1000, 1152, 1153, 20_000, 70_000, 1 << 20, 4 << 20, 3];
@@ -60,7 +61,8 @@ fn frames_of_any_size_come_back_on_their_lane_in_order() {
             }
             assert_eq!(expected.next(), None);
         }
-        let (there, back) = (server.statistics(), client.statistics());
+        let there = server.statistics();
+        let back = client.statistics();
         assert_eq!((there.frames_received, back.frames_received), (60, 60));
         assert_eq!((there.frames_malformed, there.connections_opened), (0, 1));
     });
@@ -69,7 +71,8 @@ fn frames_of_any_size_come_back_on_their_lane_in_order() {
 #[test]
 fn sixty_four_requests_in_flight_are_all_answered_once() {
     on_a_core(|core| async move {
-        let (asking, echoing) = (Recorder::silent(), Recorder::echoing());
+        let asking = Recorder::silent();
+        let echoing = Recorder::echoing();
         let (client, server) = endpoints(&core, "client.evenkeel", &asking, &echoing);
         let lane = connect(&client, &server).await.open_lane().unwrap();
         let mut next = 0;
@@ -103,7 +106,8 @@ fn a_corrupt_frame_closes_the_connection_with_a_reason_and_once() {
     ];
     for (expected, flip) in flips {
         on_a_core(move |core| async move {
-            let (asking, echoing) = (Recorder::silent(), Recorder::echoing());
+            let asking = Recorder::silent();
+            let echoing = Recorder::echoing();
             let (client, server) = endpoints(&core, "client.evenkeel", &asking, &echoing);
             let connection = connect(&client, &server).await;
             let lane = connection.open_lane().unwrap();
@@ -135,7 +139,8 @@ fn a_corrupt_frame_closes_the_connection_with_a_reason_and_once() {
 fn each_side_sees_the_roles_of_the_other() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (asking, serving) = (Recorder::silent(), Recorder::silent());
+        let asking = Recorder::silent();
+        let serving = Recorder::silent();
         let names = ["admin.evenkeel", "router.evenkeel"];
         let client = serve(&core, authority.issue(&names).config(), &asking);
         let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
@@ -170,7 +175,8 @@ fn a_node_cannot_impersonate_another() {
 #[test]
 fn datagrams_are_delivered_unless_oversized() {
     on_a_core(|core| async move {
-        let (asking, serving) = (Recorder::silent(), Recorder::silent());
+        let asking = Recorder::silent();
+        let serving = Recorder::silent();
         let (client, server) = endpoints(&core, "node.evenkeel", &asking, &serving);
         let connection = connect(&client, &server).await;
         let most = connection.datagram_bytes_max().unwrap();
@@ -203,7 +209,8 @@ fn a_lane_of_greater_priority_does_not_wait_for_others() {
         let serving = Recorder::silent();
         let (client, server) = endpoints(&core, "node.evenkeel", &Recorder::silent(), &serving);
         let connection = connect(&client, &server).await;
-        let (bulk, urgent) = (connection.open_lane().unwrap(), connection.open_lane().unwrap());
+        let bulk = connection.open_lane().unwrap();
+        let urgent = connection.open_lane().unwrap();
         bulk.set_priority(-1);
         for id in 0..4 {
             bulk.send(sealed(&body(1 << 20, 0), id)).unwrap();
@@ -218,7 +225,8 @@ fn a_lane_of_greater_priority_does_not_wait_for_others() {
 #[test]
 fn a_peer_of_another_authority_is_refused_by_either_side() {
     on_a_core(|core| async move {
-        let (authority, other) = (Authority::new(), Authority::new());
+        let authority = Authority::new();
+        let other = Authority::new();
         let serving = Recorder::silent();
         let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
         // A client that does not trust the server aborts the handshake.
@@ -262,7 +270,8 @@ fn an_expired_certificate_is_named_as_the_reason_on_both_sides() {
 fn a_renewed_certificate_affects_only_new_connections() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (asking, serving) = (Recorder::silent(), Recorder::echoing());
+        let asking = Recorder::silent();
+        let serving = Recorder::echoing();
         let client = serve(&core, authority.issue(&["client.evenkeel"]).config(), &asking);
         let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
         let first = connect(&client, &server).await;
@@ -370,14 +379,16 @@ fn a_frame_without_memory_is_discarded_and_its_lane_continues() {
 #[test]
 fn a_guard_is_kept_until_its_response_is_sent_or_the_client_is_disconnected_for_not_reading() {
     on_a_core(|core| async move {
-        let (asking, serving) = (Recorder::silent(), Recorder::silent());
+        let asking = Recorder::silent();
+        let serving = Recorder::silent();
         let (client, server) = with_small_buffers(&core, &asking, &serving);
         let connection = connect(&client, &server).await;
-        let (lane, other) =
-            (connection.open_lane().unwrap(), connect(&client, &server).await.open_lane().unwrap());
+        let lane = connection.open_lane().unwrap();
+        let other = connect(&client, &server).await.open_lane().unwrap();
         lane.send(sealed(b"request", 1)).unwrap();
         let (served, _) = serving.frames(1).await.pop().unwrap();
-        let (guard, response) = (Rc::new(()), sealed(&body(1 << 20, 1), 1));
+        let guard = Rc::new(());
+        let response = sealed(&body(1 << 20, 1), 1);
 
         assert!(served.has_room(64 * 1024));
         served.send(response.clone()).unwrap();
@@ -405,10 +416,12 @@ fn a_guard_is_kept_until_its_response_is_sent_or_the_client_is_disconnected_for_
 #[test]
 fn a_held_lane_delivers_nothing_until_it_is_resumed() {
     on_a_core(|core| async move {
-        let (asking, serving) = (Recorder::silent(), Recorder::answering(|lane, _| lane.hold()));
+        let asking = Recorder::silent();
+        let serving = Recorder::answering(|lane, _| lane.hold());
         let (client, server) = endpoints(&core, "client.evenkeel", &asking, &serving);
         let connection = connect(&client, &server).await;
-        let (held, other) = (connection.open_lane().unwrap(), connection.open_lane().unwrap());
+        let held = connection.open_lane().unwrap();
+        let other = connection.open_lane().unwrap();
         held.send(sealed(b"first", 1)).unwrap();
         let (lane, _) = serving.frames(1).await.pop().unwrap();
         held.send(sealed(b"second", 2)).unwrap();
@@ -424,7 +437,8 @@ fn a_held_lane_delivers_nothing_until_it_is_resumed() {
 #[test]
 fn responses_of_other_tasks_are_batched() {
     on_a_core(|core| async move {
-        let (asking, serving) = (Recorder::silent(), Recorder::silent());
+        let asking = Recorder::silent();
+        let serving = Recorder::silent();
         let (client, server) = endpoints(&core, "client.evenkeel", &asking, &serving);
         let lane = connect(&client, &server).await.open_lane().unwrap();
         for id in 0..32 {
@@ -448,12 +462,15 @@ fn tasks_that_a_lone_frame_wakes_run_before_anything_is_sent() {
         let serving: Rc<RefCell<Option<Endpoint>>> = Rc::default();
         let sent = Rc::new(Cell::new((0, 0)));
         let answering = Recorder::answering({
-            let (core, serving, sent) = (core.clone(), Rc::clone(&serving), Rc::clone(&sent));
+            let core = core.clone();
+            let serving = Rc::clone(&serving);
+            let sent = Rc::clone(&sent);
             move |lane, frame| {
                 lane.send(sealed(&frame.body, frame.header.request_id)).unwrap();
                 let server = serving.borrow().clone().unwrap();
                 let before = server.statistics().datagrams_sent;
-                let (next, sent) = (core.clone(), Rc::clone(&sent));
+                let next = core.clone();
+                let sent = Rc::clone(&sent);
                 core.spawn(async move {
                     next.spawn(async move { sent.set((before, server.statistics().datagrams_sent)) });
                 });
@@ -490,8 +507,8 @@ fn small_frames_of_one_turn_fill_datagrams_and_come_in_order() {
         }
         assert_eq!(lane.outgoing_bytes(), 0);
         let after = client.statistics();
-        let (frames, datagrams) =
-            (after.frames_sent - before.frames_sent, after.datagrams_sent - before.datagrams_sent);
+        let frames = after.frames_sent - before.frames_sent;
+        let datagrams = after.datagrams_sent - before.datagrams_sent;
         assert_eq!(frames, FRAMES as u64, "each frame counts, joined or not");
         assert!(datagrams < frames / 4, "{frames} frames of 150 bytes took {datagrams} datagrams");
     });
@@ -500,7 +517,8 @@ fn small_frames_of_one_turn_fill_datagrams_and_come_in_order() {
 #[test]
 fn shutdown_notifies_peers_and_rejects_new_connections() {
     on_a_core(|core| async move {
-        let (asking, serving) = (Recorder::silent(), Recorder::echoing());
+        let asking = Recorder::silent();
+        let serving = Recorder::echoing();
         let (client, server) = endpoints(&core, "client.evenkeel", &asking, &serving);
         let connection = connect(&client, &server).await;
         let lane = connection.open_lane().unwrap();
@@ -522,9 +540,11 @@ fn shutdown_notifies_peers_and_rejects_new_connections() {
 #[test]
 fn a_closed_connection_reports_the_reason_given_and_leaves_others_alone() {
     on_a_core(|core| async move {
-        let (asking, serving) = (Recorder::silent(), Recorder::echoing());
+        let asking = Recorder::silent();
+        let serving = Recorder::echoing();
         let (client, server) = endpoints(&core, "client.evenkeel", &asking, &serving);
-        let (first, second) = (connect(&client, &server).await, connect(&client, &server).await);
+        let first = connect(&client, &server).await;
+        let second = connect(&client, &server).await;
         let accepted = serving.until(|log| (log.opened.len() == 2).then(|| log.opened.remove(0))).await;
         accepted.close(CloseCode::Refused, "wrong cluster");
         asking.until(|log| (log.closed == [first.id()]).then_some(())).await;

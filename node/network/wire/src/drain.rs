@@ -83,7 +83,8 @@ mod tests {
 
     fn cluster(first: NodeStatus, zone: &str, fourth: NodeStatus) -> ClusterState {
         let node = |(id, zone, life, copies): (u32, &str, _, _)| {
-            let (zone, host) = (zone.to_owned(), String::new());
+            let zone = zone.to_owned();
+            let host = String::new();
             let address = NodeAddress { id: NodeId(id), zone, host, port_base: 1, shards: 1 };
             NodeState { address, life, life_ms: None, silent_ms: 0, copies, load: ShardLoad::default() }
         };

@@ -120,7 +120,8 @@ mod tests {
     fn a_frame_is_the_same_at_any_position_in_a_buffer() {
         let mut buffer = BytesMut::new();
         for bytes in [0, 1, 2, 3, 1001, COPIED_BYTES_MAX, 5] {
-            let (item, start) = (vec![7; bytes], buffer.len());
+            let item = vec![7; bytes];
+            let start = buffer.len();
             let message = GetResponse { item: Some(&item) };
             encode_into(&mut buffer, &message, 9, 1);
             assert_eq!(buffer[start..], encode(&message, 9, 1));

@@ -243,7 +243,8 @@ pub fn parse_header(bytes: &[u8; HEADER_BYTES]) -> Result<FrameHeader, FrameErro
     if u32_at(0) != MAGIC {
         return Err(FrameError::Magic { found: u32_at(0) });
     }
-    let (found, supported) = (u16_at(4), supported(u16_at(6)));
+    let found = u16_at(4);
+    let supported = supported(u16_at(6));
     if !supported.reads(found) {
         return Err(FrameError::Version { found, lowest: supported.lowest, highest: supported.highest });
     }

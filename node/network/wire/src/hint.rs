@@ -194,7 +194,8 @@ pub struct RouteDigest(u64);
 impl RouteDigest {
     /// The digest of a response, if it has a route for every lookup.
     pub fn of(response: &LookupResponse<'_>) -> Option<RouteDigest> {
-        let (mut digest, mut previous) = (RouteDigest::default(), None);
+        let mut digest = RouteDigest::default();
+        let mut previous = None;
         for answer in &response.answers {
             if previous.replace(answer.table?) != answer.table {
                 digest.add_table(response.tables.get(answer.table? as usize)?.row);
@@ -336,7 +337,8 @@ mod tests {
             let frame = framed(hint, &Get { partition, generation, consistent: true, key });
             let get = decode::<Get>(&frame).unwrap();
             assert_eq!((get.hint(&frame), &*get.key), (hint, key));
-            let (upper, filter) = (Some(&b"upper"[..]), Some(&b"filter"[..]));
+            let upper = Some(&b"upper"[..]);
+            let filter = Some(&b"filter"[..]);
             let range = Range {
                 partition,
                 generation,

@@ -457,7 +457,9 @@ impl Kind {
 
 /// An array that starts with the counted or timed requests, and their count.
 const fn select(only_timed: bool) -> ([Kind; Kind::ALL.len()], usize) {
-    let (mut selected, mut count, mut rest) = ([Kind::Get; Kind::ALL.len()], 0, Kind::ALL);
+    let mut selected = [Kind::Get; Kind::ALL.len()];
+    let mut count = 0;
+    let mut rest = Kind::ALL;
     while let [kind, others @ ..] = rest {
         let Properties { timed, one_way, .. } = kind.properties();
         if (*kind as u16) < RESPONSE_BIT && !one_way && (timed || !only_timed) {

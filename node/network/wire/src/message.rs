@@ -158,7 +158,9 @@ mod tests {
         );
         let place = ShardAddr { node: NodeId(0x11), shard: ShardId(0x21) };
         assert_eq!(hex(encode(&Rejoin { place, incarnation: 5 }, 1, 0)), "1100000021000500000000000000");
-        let (partition, generation, lost) = (PartitionId(7), Generation(2), MemberId(3));
+        let partition = PartitionId(7);
+        let generation = Generation(2);
+        let lost = MemberId(3);
         let replace = ReplaceMember { partition, generation, lost, to: place, kind: MemberKind::Log };
         assert_eq!(hex(encode(&replace, 1, 0)), "0700000000000000020000000300000011000000210001");
     }

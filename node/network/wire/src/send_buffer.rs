@@ -126,7 +126,9 @@ mod tests {
     fn bytes_leave_in_order_whatever_their_sizes_and_the_window() {
         let sizes = [1, 900, FREE_BYTES_MIN, FREE_BYTES_MIN + 1, 7, BLOCK_BYTES_MAX + 1, 30_000];
         for window in [1, 1000, 20_000, usize::MAX] {
-            let (mut buffer, mut queued, mut sent) = (SendBuffer::default(), Vec::new(), Vec::new());
+            let mut buffer = SendBuffer::default();
+            let mut queued = Vec::new();
+            let mut sent = Vec::new();
             for (index, &size) in sizes.iter().cycle().take(70).enumerate() {
                 let frame = vec![index as u8; size];
                 queued.extend_from_slice(&frame);
@@ -147,7 +149,8 @@ mod tests {
 
     #[test]
     fn small_frames_share_a_chunk_and_a_large_one_is_not_copied() {
-        let (mut buffer, large) = (SendBuffer::default(), Bytes::from(vec![1; FREE_BYTES_MIN + 1]));
+        let mut buffer = SendBuffer::default();
+        let large = Bytes::from(vec![1; FREE_BYTES_MIN + 1]);
         for frame in [Bytes::from("ab"), Bytes::from("c"), large.clone()] {
             buffer.push(frame);
         }

@@ -52,7 +52,8 @@ mod tests {
 
     /// When senders that are ready at these times send their `batches`, in milliseconds.
     fn sent_ms(ready_ms: &[u64], batches: usize) -> Vec<u64> {
-        let (runtime, cadence) = (TestRuntime::new(1), Cadence::default());
+        let runtime = TestRuntime::new(1);
+        let cadence = Cadence::default();
         let began_ns = runtime.now_ns();
         let send = async |ready_ms: &u64| {
             runtime.sleep(Duration::from_millis(*ready_ms)).await;

@@ -56,7 +56,9 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
 
     /// Trims the feed for as long as this is polled.
     pub async fn run(mut self) {
-        let (mut seen, mut noted_ns, mut pause) = (Slot(0), 0, JobRetry::new(self.partition, Job::Trim));
+        let mut seen = Slot(0);
+        let mut noted_ns = 0;
+        let mut pause = JobRetry::new(self.partition, Job::Trim);
         let mut has_news = false;
         loop {
             let is_quiet = self.until_due(seen).await;
@@ -198,9 +200,14 @@ mod tests {
 
     #[test]
     fn stream_records_are_kept_for_a_day() {
-        let (old, old_is_whole, new, new_is_whole) = (None, false, None, false);
+        let old = None;
+        let old_is_whole = false;
+        let new = None;
+        let new_is_whole = false;
         let record = |stream: u64| {
-            let (cause, index, key) = (Cause::Request, TableId(0), &b"key"[..]);
+            let cause = Cause::Request;
+            let index = TableId(0);
+            let key = &b"key"[..];
             let change = Change { cause, stream, index, key, old, old_is_whole, new, new_is_whole };
             let mut image = change.encode();
             let timestamp = Timestamp(7_000_000);

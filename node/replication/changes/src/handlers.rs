@@ -37,7 +37,9 @@ pub async fn apply_changes<D: Disk, R: Runtime>(
     request: &ArchivedTakeChanges<'_>,
 ) -> Result<ChangesAck, WriteError> {
     let rows = request.rows.iter().map(|row| (&*row.key, row.item.as_deref())).collect();
-    let (feed, after, upto) = (request.feed.into(), (&request.after).into(), (&request.upto).into());
+    let feed = request.feed.into();
+    let after = (&request.after).into();
+    let upto = (&request.upto).into();
     Ok(ChangesAck { upto: partition.index_writer().apply_changes(&Batch { feed, after, upto, rows }).await? })
 }
 
@@ -144,8 +146,13 @@ mod tests {
     /// A page with changes of these streams, complete up to slot 20.
     fn page(changes: &[(FeedPosition, u64)]) -> ChangePage {
         let image = |stream: u64| {
-            let (cause, index, key) = (Cause::Request, TableId(0), &b"key"[..]);
-            let (old, old_is_whole, new, new_is_whole) = (None, false, None, false);
+            let cause = Cause::Request;
+            let index = TableId(0);
+            let key = &b"key"[..];
+            let old = None;
+            let old_is_whole = false;
+            let new = None;
+            let new_is_whole = false;
             Change { cause, stream, index, key, old, old_is_whole, new, new_is_whole }.encode()
         };
         let rows = changes.iter().map(|(position, stream)| (*position, Rc::from(image(*stream))));
@@ -185,7 +192,8 @@ mod tests {
 
     #[test]
     fn a_reader_at_the_end_waits_there_unless_the_shard_has_ended() {
-        let (empty, last) = (page(&[]), page(&[(position(4, 0), STREAM), (position(9, 0), STREAM)]));
+        let empty = page(&[]);
+        let last = page(&[(position(4, 0), STREAM), (position(9, 0), STREAM)]);
         assert_eq!(read(&empty, None, 9), (Some(position(21, 0)), Vec::new()));
         assert_eq!(read(&empty, Some(30), 9), (Some(position(21, 0)), Vec::new()));
         assert_eq!(read(&empty, Some(9), 9), (None, Vec::new()));

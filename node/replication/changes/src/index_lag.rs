@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn the_slowest_index_determines_the_reported_lag() {
-        let (counts, last) = (Counts::default(), SlowestIndex::default());
+        let counts = Counts::default();
+        let last = SlowestIndex::default();
         let [one, other] = [1, 2].map(|id| IndexLag::new(&counts, &last, (PartitionId(id), TableId(9))));
         let reported = || (counts.unsent_bytes.get(), counts.lag_ms.get());
         one.report(10, 500);

@@ -185,16 +185,15 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
 
     /// Waits until the index has the entire parent feed, which holds older changes to the same items.
     async fn await_parent(&self, shape: &IndexMapper<'_>, parent: &Origin, begins: Slot) {
-        let (own, mut pause) = (
-            TableRef { name: &self.table.name, id: Some(self.table.id) },
-            JobRetry::new(self.partition, Job::IndexPropagation),
-        );
+        let own = TableRef { name: &self.table.name, id: Some(self.table.id) };
+        let mut pause = JobRetry::new(self.partition, Job::IndexPropagation);
         let began_ns = self.shared.runtime.now_ns();
         let mut probes = Lookahead::new(Ahead::Probes);
         let mut deletes = Lookahead::new(Ahead::Deletes);
         while !self.shared.runtime.mutant_enabled(mutants::CHILD_READ_EARLY) {
             let ask = |at: &PartitionLocation| {
-                let (partition, generation) = (at.word.partition, at.word.generation);
+                let partition = at.word.partition;
+                let generation = at.word.generation;
                 WorkerRequest::Feed(AskFeed { partition, generation })
             };
             if let WorkerReply::Feed(state) = self.shared.routes.ask(own, &parent.lower, ask).await
@@ -268,7 +267,8 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         let mut rows = Rows::new();
         for (position, change) in changes {
             slicer.yield_if_due().await;
-            let (old, new) = (self.compact(change.old).await, self.compact(change.new).await);
+            let old = self.compact(change.old).await;
+            let new = self.compact(change.new).await;
             shape.add(
                 position.slot,
                 &Change { old: old.as_deref(), new: new.as_deref(), ..*change },
@@ -357,7 +357,9 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     /// to the new owner. Returns whether the partition's cursor is at the end of the batch.
     async fn ask(&self, group: Group<'_>) -> Result<bool, DeliveryError> {
         let Group { at, key, after, upto, rows } = group;
-        let (partition, generation, count) = (at.word.partition, at.word.generation, rows.len() as u64);
+        let partition = at.word.partition;
+        let generation = at.word.generation;
+        let count = rows.len() as u64;
         assert!(after < upto || rows.iter().all(|row| row.item.is_none()), "a put advances the cursor");
         assert!(rows.is_sorted_by(|one, next| one.key < next.key), "a batch has each key once");
         let batch = TakeChanges { partition, generation, feed: self.feed, after, upto, rows };

@@ -138,7 +138,8 @@ async fn decide<W: Transport>(
         ..WriteOptions::default()
     };
     let cancel = |at: &PartitionLocation| {
-        let (partition, generation) = (at.word.partition, at.word.generation);
+        let partition = at.word.partition;
+        let generation = at.word.generation;
         WorkerRequest::Update(Update {
             partition,
             generation,
@@ -173,7 +174,8 @@ async fn finish<W: Transport>(
     key: &[u8],
 ) -> Result<(), String> {
     let ask = |at: &PartitionLocation| {
-        let (partition, generation) = (at.word.partition, at.word.generation);
+        let partition = at.word.partition;
+        let generation = at.word.generation;
         WorkerRequest::Finish(Finish { partition, generation, transaction, commits, decided, key })
     };
     // Deleting a table also deletes its prepared writes.
@@ -187,7 +189,8 @@ async fn finish<W: Transport>(
 async fn delete_row<W: Transport>(routes: &Routes<W>, transaction: u128) {
     let key = ledger::key(transaction);
     let delete = |at: &PartitionLocation| {
-        let (partition, generation) = (at.word.partition, at.word.generation);
+        let partition = at.word.partition;
+        let generation = at.word.generation;
         WorkerRequest::Delete(Delete { partition, generation, options: WriteOptions::default(), key: &key })
     };
     routes.ask(TABLE, &key, delete).await;
@@ -231,7 +234,10 @@ mod tests {
                 ballot: Ballot::default(),
             };
             let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
-            let (lower, upper, copies, logs) = (Vec::new(), None, vec![place], Vec::new());
+            let lower = Vec::new();
+            let upper = None;
+            let copies = vec![place];
+            let logs = Vec::new();
             let at = PartitionLocation { table: TableId(3), lower, upper, word, copies, logs };
             let is_gone = table.name == "gone";
             Box::pin(async move { if is_gone { Owner::NoTable } else { Owner::At(Rc::new(at)) } })
@@ -293,7 +299,8 @@ mod tests {
 
     /// Resolves the transaction. Returns the result and the decisions sent.
     fn resolved(cluster: &Rc<Cluster>) -> (Result<bool, ResolveError>, Finished) {
-        let (routes, runtime) = (Routes::new(Rc::clone(cluster)), TestRuntime::new(1));
+        let routes = Routes::new(Rc::clone(cluster));
+        let runtime = TestRuntime::new(1);
         let settling = pin!(settle(&routes, NUMBER, &runtime));
         let Poll::Ready(resolved) = settling.poll(&mut Context::from_waker(Waker::noop())) else {
             panic!("all responses are immediate");

@@ -53,7 +53,8 @@ pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
     on_global: impl Fn(&Rc<Partition<D, R>>) + Clone + 'static,
 ) {
     let shared = Shared::new(Routes::new(client), runtime.clone(), limits, counts);
-    let (shared, in_flight) = (Rc::new(shared), Rc::new(RefCell::new(HashSet::new())));
+    let shared = Rc::new(shared);
+    let in_flight = Rc::new(RefCell::new(HashSet::new()));
     let mut clock = std::pin::pin!(async {
         shard.monitor_clock(async |peer| shared.routes.clock(peer).await).await;
         std::future::pending().await
@@ -68,7 +69,9 @@ pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
         if !in_flight.borrow_mut().insert(errand) {
             continue;
         }
-        let (shared, in_flight, on_global) = (Rc::clone(&shared), Rc::clone(&in_flight), on_global.clone());
+        let shared = Rc::clone(&shared);
+        let in_flight = Rc::clone(&in_flight);
+        let on_global = on_global.clone();
         runtime.spawn(evenkeel_partition::attributed(partition.row().id, Activity::Workers, async move {
             let announce = async {
                 progress::until(|| partition.global().state().is_some()).await;

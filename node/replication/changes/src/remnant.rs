@@ -13,7 +13,8 @@ pub(crate) async fn purge<D: Disk, R: Runtime, W>(
     shared: &Shared<R, W>,
 ) {
     until(|| partition.is_deleted()).await;
-    let (mut next, mut backoff) = (Some(Vec::new()), JobRetry::new(partition, Job::Backfill));
+    let mut next = Some(Vec::new());
+    let mut backoff = JobRetry::new(partition, Job::Backfill);
     while let Some(from) = &next {
         match partition.changelog().purge_items(tenure, from).await {
             Ok((bytes, rest)) => {

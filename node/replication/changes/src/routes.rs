@@ -180,7 +180,8 @@ mod tests {
     /// looked up.
     fn ask(keys: &[u8], replies: Vec<WorkerReply>) -> (WorkerReply, Vec<u32>, Vec<Vec<u8>>) {
         let client = Rc::new(Script { replies: RefCell::new(replies), ..Script::default() });
-        let (routes, runtime) = (Routes::new(client.clone()), TestRuntime::new(1));
+        let routes = Routes::new(client.clone());
+        let runtime = TestRuntime::new(1);
         let table = TableRef { name: "t", id: Some(TableId(3)) };
         let mut reply = WorkerReply::Silent;
         for key in keys {
@@ -216,14 +217,16 @@ mod tests {
 
     #[test]
     fn forgetting_a_table_also_drops_the_route_of_a_split_parent() {
-        let (routes, runtime) = (Routes::new(Rc::new(Script::default())), TestRuntime::new(1));
+        let routes = Routes::new(Rc::new(Script::default()));
+        let runtime = TestRuntime::new(1);
         let [table, other] = ["t", "t2"].map(|name| TableRef { name, id: None });
         let owner = |table| match runtime.block_on(&MemoryDisk::automatic(), routes.owner(table, &[17])) {
             Owner::At(at) => at,
             _ => panic!("every key has an owner"),
         };
         owner(other);
-        let (parent, child) = (owner(table), partition(15, 7));
+        let parent = owner(table);
+        let child = partition(15, 7);
         let redirect = WorkerReply::Elsewhere(Some(Box::new(child.clone())));
         routes.observe(table, &parent, &redirect);
         routes.observe(table, &child, &WorkerReply::NoTable);
@@ -238,7 +241,8 @@ mod tests {
     #[test]
     fn a_recreated_table_is_a_different_table() {
         let client = Rc::new(Script::default());
-        let (routes, runtime) = (Routes::new(client.clone()), TestRuntime::new(1));
+        let routes = Routes::new(client.clone());
+        let runtime = TestRuntime::new(1);
         for id in [Some(TableId(3)), None, Some(TableId(4))] {
             let finding = routes.owner(TableRef { name: "t", id }, &[11]);
             runtime.block_on(&MemoryDisk::automatic(), finding);

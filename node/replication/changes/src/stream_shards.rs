@@ -37,7 +37,8 @@ pub(crate) async fn maintain_shards<D: Disk, R: Runtime>(
     runtime: &R,
 ) {
     let now_ms = || partition.wall_ns() / 1_000_000;
-    let (mut backoff, mut paused_until_ms) = (JobRetry::new(partition, Job::Trim), 0);
+    let mut backoff = JobRetry::new(partition, Job::Trim);
+    let mut paused_until_ms = 0;
     while let Some(next_ms) = shards.iter().map(|shard| due_ms(shard, &shards)).min() {
         let next_ms = next_ms.max(paused_until_ms);
         let rest = Duration::from_millis(next_ms.saturating_sub(now_ms()));

@@ -82,7 +82,8 @@ pub async fn prepare<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     message: &ArchivedPrepare<'_>,
 ) -> Result<Outcome, WriteError> {
-    let (id, generation) = ((&message.partition).into(), (&message.generation).into());
+    let id = (&message.partition).into();
+    let generation = (&message.generation).into();
     let owner = shard.owner(id, generation, first_key(message)?);
     let owner = owner.ok_or(WriteError::NotOwned(id))?;
     prepare_in(&owner, message, (&message.request).into(), None).await
@@ -174,7 +175,8 @@ pub async fn get_together<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     message: &ArchivedGetTogether,
 ) -> Result<TransactionalRead, ReadError> {
-    let (id, generation) = ((&message.partition).into(), (&message.generation).into());
+    let id = (&message.partition).into();
+    let generation = (&message.generation).into();
     let first = message.keys.first().map(|key| &key[..]).unwrap_or_default();
     let owner = shard.owner(id, generation, first);
     let owner = owner.ok_or(ReadError::NotOwned(id))?;

@@ -143,7 +143,8 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
     /// Deletes all expired rows. The result has the next expiry.
     async fn sweep(&mut self, pause: &mut JobRetry) -> Result<SweepResult, WriteError> {
         let delay_ms = (self.shared.limits.expiry_delay)().as_millis() as u64;
-        let (mut from, mut is_left) = (ExpiredRow::default(), false);
+        let mut from = ExpiredRow::default();
+        let mut is_left = false;
         let mut rows_max = SWEEP_ROWS;
         let began_ns = self.shared.runtime.now_ns();
         loop {
@@ -212,7 +213,8 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
     /// The earlier of the local clock and another member's, in milliseconds since the Unix epoch. `None` if no peer
     /// responds. A single-member group uses only the local clock.
     async fn now_ms(&mut self) -> Option<u64> {
-        let (runtime, own) = (&self.shared.runtime, self.partition.member());
+        let runtime = &self.shared.runtime;
+        let own = self.partition.member();
         let descriptors: Vec<_> = self.partition.redirect().members.descriptors().collect();
         let here = descriptors
             .iter()

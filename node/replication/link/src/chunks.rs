@@ -64,7 +64,8 @@ impl ChunkWindow {
     pub(crate) fn encode(&mut self, message: u64, body: &[u8], part: Range<usize>) -> Bytes {
         let small = |bytes: usize| u32::try_from(bytes).expect("bodies are smaller than 4 GiB");
         self.sent_bytes += part.len() as u64;
-        let (body_bytes, offset) = (small(body.len()), small(part.start));
+        let body_bytes = small(body.len());
+        let offset = small(part.start);
         encode(&Chunk { message, body_bytes, offset, part: &body[part] }, 0, 0)
     }
 }
@@ -75,9 +76,11 @@ impl Incoming {
     /// # Errors
     /// If the sender violates the chunking protocol; the link must then be closed.
     pub fn push(&mut self, chunk: &ArchivedChunk<'_>) -> Result<Option<Frame>, OutOfOrderChunk> {
-        let (message, offset) = (u64::from(chunk.message), u32::from(chunk.offset));
+        let message = u64::from(chunk.message);
+        let offset = u32::from(chunk.offset);
         let body_bytes = u32::from(chunk.body_bytes);
-        let (part, whole) = (&*chunk.part, body_bytes as usize);
+        let part = &*chunk.part;
+        let whole = body_bytes as usize;
         let begun = self.partial.get(&message).map_or(0, |partial| partial.len());
         let is_new = !self.partial.contains_key(&message);
         let fits = whole <= BODY_BYTES_MAX && !part.is_empty() && part.len() <= whole.saturating_sub(begun);

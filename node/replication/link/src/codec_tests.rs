@@ -55,7 +55,8 @@ pub fn entry(slot: u64, operations: Vec<Operation>) -> Entry {
 }
 
 pub fn group(body: Body) -> GroupMessage {
-    let (from, to) = (MemberId(1), MemberId(2));
+    let from = MemberId(1);
+    let to = MemberId(2);
     GroupMessage { partition: PartitionId(7), generation: Generation(4), from, to, body }
 }
 
@@ -64,8 +65,11 @@ pub fn plain(message: Message) -> Body {
 }
 
 fn bodies() -> Vec<Body> {
-    let (ballot, generation) = (BALLOT, Generation(4));
-    let (chosen, after, configuration) = (anchor(5), anchor(6), members().configuration);
+    let ballot = BALLOT;
+    let generation = Generation(4);
+    let chosen = anchor(5);
+    let after = anchor(6);
+    let configuration = members().configuration;
     let small = [
         Message::Prepare { ballot, generation, chosen },
         Message::Accept { ballot, generation, after, chosen: Slot(5) },
@@ -235,7 +239,8 @@ fn support_round_trips_with_the_announcements_that_fit() {
 fn the_bytes_of_version_3_are_frozen() {
     let message =
         Message::Accept { ballot: BALLOT, generation: Generation(4), after: anchor(6), chosen: Slot(5) };
-    let (entries, end) = (vec![entry(7, vec![put(b"key", 1)])], 0x0123_4567_89ab_cdef);
+    let entries = vec![entry(7, vec![put(b"key", 1)])];
+    let end = 0x0123_4567_89ab_cdef;
     let body = Body::Consensus { message, votes: Vec::new(), entries, end, members: None };
     let accept = GroupMessage { to: MemberId(2), ..group(body) };
     let bytes = encode_group(&accept);
@@ -304,7 +309,9 @@ fn invalid_group_messages_are_rejected() {
         end: 0,
         members: None,
     };
-    let (chosen, after, configuration) = (anchor(5), anchor(6), members().configuration);
+    let chosen = anchor(5);
+    let after = anchor(6);
+    let configuration = members().configuration;
     let promise = Message::Promise { ballot: BALLOT, chosen, configuration, after };
     let mut impossible = configuration;
     impossible.id_max = MemberId(1);

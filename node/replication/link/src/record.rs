@@ -102,13 +102,18 @@ fn write_entry(out: &mut BytesMut, entry: &Entry) {
 /// Takes a record from the front of `rest`.
 pub(crate) fn read(rest: &mut &[u8]) -> Result<GroupMessage, CodecError> {
     let kind = rest.try_get_u8()?;
-    let (partition, generation) = (PartitionId(rest.try_get_u64_le()?), Generation(rest.try_get_u32_le()?));
-    let (from, to) = (MemberId(rest.try_get_u32_le()?), MemberId(rest.try_get_u32_le()?));
-    let (mut entries, mut end) = (Vec::new(), 0);
+    let partition = PartitionId(rest.try_get_u64_le()?);
+    let generation = Generation(rest.try_get_u32_le()?);
+    let from = MemberId(rest.try_get_u32_le()?);
+    let to = MemberId(rest.try_get_u32_le()?);
+    let mut entries = Vec::new();
+    let mut end = 0;
     let message = match kind {
         ACCEPT => {
-            let (ballot, generation) = (read_ballot(rest)?, Generation(rest.try_get_u32_le()?));
-            let (after, chosen) = (read_anchor(rest)?, Slot(rest.try_get_u64_le()?));
+            let ballot = read_ballot(rest)?;
+            let generation = Generation(rest.try_get_u32_le()?);
+            let after = read_anchor(rest)?;
+            let chosen = Slot(rest.try_get_u64_le()?);
             end = rest.try_get_u128_le()?;
             let count = rest.try_get_u32_le()?;
             entries.reserve_exact((count as usize).min(rest.len() / ENTRY_HEAD_BYTES));
@@ -144,7 +149,8 @@ fn read_anchor(rest: &mut &[u8]) -> Result<Anchor, CodecError> {
 
 #[inline]
 fn read_entry(rest: &mut &[u8], slot: Slot, ballot: Ballot, chosen: Slot) -> Result<Entry, CodecError> {
-    let (timestamp, flags) = (Timestamp(rest.try_get_u64_le()?), rest.try_get_u8()?);
+    let timestamp = Timestamp(rest.try_get_u64_le()?);
+    let flags = rest.try_get_u8()?;
     if flags & !(IS_STATE | HAS_KIND) != 0 {
         return Err(CodecError::Note(flags));
     }
@@ -154,7 +160,8 @@ fn read_entry(rest: &mut &[u8], slot: Slot, ballot: Ballot, chosen: Slot) -> Res
     let metadata =
         read_operations(payload, &mut operations).map_err(|fault| CodecError::Record(fault.what))?;
     operations.iter().try_for_each(check_operation)?;
-    let (metadata, lasting, has_kind) =
-        (MetadataBytes::from_slice(metadata), flags & IS_STATE != 0, flags & HAS_KIND != 0);
+    let metadata = MetadataBytes::from_slice(metadata);
+    let lasting = flags & IS_STATE != 0;
+    let has_kind = flags & HAS_KIND != 0;
     Ok(Entry { slot, ballot, timestamp, operations, metadata, lasting, has_kind, chosen: chosen.min(slot) })
 }

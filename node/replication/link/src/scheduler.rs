@@ -113,7 +113,8 @@ struct Started {
 impl Scheduler {
     /// Queues a copy of a message, unless it can be sent now. Votes never wait for other groups.
     pub fn offer(&mut self, table: TableId, message: &GroupMessage, now_ns: impl FnOnce() -> u64) -> Offer {
-        let (bytes, is_bulk) = (size(&message.body), is_bulk(&message.body));
+        let bytes = size(&message.body);
+        let is_bulk = is_bulk(&message.body);
         let key = (message.partition, is_bulk);
         let may_pass = bytes <= CHUNK_BYTES.min(WHOLE_SLICES_MAX * self.slice_bytes())
             && (!self.is_blocked || slots(message).is_none());
@@ -218,7 +219,8 @@ impl Scheduler {
 
     /// Cuts a slice from the first flow's first message.
     fn next_slice(&mut self, now_ns: u64) -> Part {
-        let (slice_bytes, flow) = (self.slice_bytes(), &mut self.flows[0]);
+        let slice_bytes = self.slice_bytes();
+        let flow = &mut self.flows[0];
         let is_bulk = flow.class == Class::Bulk;
         let Started { number, frame, offset } = flow.started.take().unwrap_or_else(|| Started {
             number: self.window.next_number(),

@@ -289,7 +289,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub fn pass_lead(&self, to: MemberId) -> bool {
         let may_lead = !self.catch_up().is_transferring() && {
             let group = self.group.borrow();
-            let (now, environment) = (self.hub.now(), self.environment(&group.addresses));
+            let now = self.hub.now();
+            let environment = self.environment(&group.addresses);
             // A member whose drive hangs is up to date in an idle group, but asks for no lease.
             environment.given(to).live(now)
                 && group.replica.is_successor(to, now, &environment)

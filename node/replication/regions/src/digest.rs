@@ -68,7 +68,8 @@ pub(crate) fn compare(
 ) -> Option<Comparison> {
     let mut pairs: SortedMap<&[u8], [Option<&RowDigest>; 2]> =
         remote.rows.iter().map(|row| (row.key.as_slice(), [None, Some(row)])).collect();
-    let (mut result, mut sum) = (Comparison::default(), 0u128);
+    let mut result = Comparison::default();
+    let mut sum = 0u128;
     for row in local.iter().take_while(|row| remote.next.as_ref().is_none_or(|next| row.key < *next)) {
         if request.time.is_none_or(|time| row.time > time) || pairs.contains_key(row.key.as_slice()) {
             pairs.entry(&row.key).or_default()[0] = Some(row);
@@ -152,7 +153,8 @@ mod tests {
 
     #[test]
     fn both_item_formats_have_the_digest_of_version_1() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let shard = with_partition(&runtime, &disk);
         let partition = shard.serving(WHOLE, GENERATION).unwrap();
         let item =

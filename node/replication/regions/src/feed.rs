@@ -60,8 +60,10 @@ impl<D: Disk, R: Runtime> Source for Feed<'_, D, R> {
 
     async fn read(&self, from: &FeedCursor, bytes_max: usize) -> Result<Batch<FeedCursor>, String> {
         let Follower { core, partition, inherited, .. } = self.follower;
-        let (global, applied) = (partition.global(), partition.applied());
-        let (mut next, mut rows) = (FeedCursor { slot: applied, rows: 0, oldest: None, ..*from }, Vec::new());
+        let global = partition.global();
+        let applied = partition.applied();
+        let mut next = FeedCursor { slot: applied, rows: 0, oldest: None, ..*from };
+        let mut rows = Vec::new();
         if global.outgoing_end() > from.slot {
             let page = self.follower.outgoing(from.slot, core.settings().batch_rows_max, bytes_max).await;
             let page = page.map_err(|error| format!("reading the change log: {error}"))?;

@@ -68,10 +68,13 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         state: &GlobalState,
         peer: &Peer,
     ) -> Self {
-        let (config, global) = (&state.config, partition.global());
+        let config = &state.config;
+        let global = partition.global();
         let link = Link { peer: peer.replica, epoch: config.epoch, round: peer.round };
         let progress = state.progress_of(link).expect("the peer is one of this state");
-        let (table, from, to) = (config.global_table, config.replica.0, peer.replica.0);
+        let table = config.global_table;
+        let from = config.replica.0;
+        let to = peer.replica.0;
         Follower {
             core: Rc::clone(core),
             partition: Rc::clone(partition),
@@ -123,7 +126,8 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
 
     /// Sends encoded rows. They are durable in the other region on success.
     pub async fn send_rows(&self, request: Bytes) -> Result<(), CallError> {
-        let (counts, bytes) = (&self.core.counts, request.len() as u64);
+        let counts = &self.core.counts;
+        let bytes = request.len() as u64;
         let response = self.call(&self.region, request).await.inspect_err(|error| {
             add(&counts.failures, 1);
             if matches!(error, CallError::Full(_)) {
@@ -150,7 +154,8 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         let Follower { core, partition, .. } = self;
         let retry = partition.health().retry(Job::Trim, partition.row().id);
         let current = || (self.sent.get().slot, self.resync.borrow().clone(), self.notes.borrow().clone());
-        let (state, lower) = (partition.global().state(), &partition.row().lower);
+        let state = partition.global().state();
+        let lower = &partition.row().lower;
         let Some(logged) = state.and_then(|state| state.progress_of(self.link).cloned()) else { return };
         let mut saved =
             (logged.sent, logged.resync, SavedState::decode(&logged.notes, lower).unwrap_or_default());

@@ -66,8 +66,8 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
             return Err(RequestError::NoHorizon);
         }
         // Twice the sender's page, so that one response usually covers it.
-        let (rows_max, upper) =
-            (2 * PAGE_BATCHES * self.core.settings().batch_rows_max, request.upper.as_deref());
+        let rows_max = 2 * PAGE_BATCHES * self.core.settings().batch_rows_max;
+        let upper = request.upper.as_deref();
         let page = self.partition.global().scan(&request.lower, upper, rows_max, 2 * PAGE_BYTES).await?;
         let next = page.next.or_else(|| self.partition.row().upper.clone());
         let next = next.filter(|next| upper.is_none_or(|upper| next.as_slice() < upper));

@@ -48,7 +48,9 @@ impl<D: Disk, R: Runtime> Replicator<D, R> {
             return;
         }
         let Some(tenure) = partition.tenure().filter(|_| self.leader(partition).is_err()) else { return };
-        let (core, partition, id) = (Rc::clone(&self.core), Rc::clone(partition), partition.row().id);
+        let core = Rc::clone(&self.core);
+        let id = partition.row().id;
+        let partition = Rc::clone(partition);
         let (followers, merges, tombstones, applied) = Default::default();
         let leader = Rc::new(Leader { core, partition, tenure, followers, merges, tombstones, applied });
         self.leaders.borrow_mut().insert(id, Rc::downgrade(&leader));
@@ -109,7 +111,8 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
 
     /// Replaces the followers whose epoch or round has ended. Returns the new ones.
     fn update_followers(&self) -> Vec<Rc<Follower<D, R>>> {
-        let (mut followers, mut new) = (self.followers.borrow_mut(), Vec::new());
+        let mut followers = self.followers.borrow_mut();
+        let mut new = Vec::new();
         let Some(state) = self.partition.global().state() else { return new };
         let is_same_table = followers.iter().all(|one| one.address.table == state.config.global_table);
         if is_same_table && state.links().eq(followers.iter().map(|follower| follower.link)) {
@@ -138,8 +141,10 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
 
 /// Runs the workers until [`Follower::stop`].
 pub(crate) async fn run_workers<D: Disk, R: Runtime>(follower: Rc<Follower<D, R>>) {
-    let (runtime, backoff_max) = (&follower.core.runtime, follower.core.settings().intervals(1));
-    let (RegionLimits { feed, resync, probes, .. }, [error, other]) = (&*follower.limits, &follower.errors);
+    let runtime = &follower.core.runtime;
+    let backoff_max = follower.core.settings().intervals(1);
+    let RegionLimits { feed, resync, probes, .. } = &*follower.limits;
+    let [error, other] = &follower.errors;
     let feed = Pipeline { source: Feed::new(&follower), runtime, budget: feed, probes, backoff_max, error };
     let resync =
         Pipeline { source: Resync(&follower), runtime, budget: resync, probes, backoff_max, error: other };

@@ -96,7 +96,8 @@ mod tests {
 
     /// The responses to calls, each given as its batch, its arrival time and the result if its merge runs.
     fn responses(duration_ms: u64, calls: &[(u128, u64, Option<Merged>)]) -> Vec<Option<Merged>> {
-        let (runtime, state) = (&TestRuntime::new(1), &Merges::default());
+        let runtime = &TestRuntime::new(1);
+        let state = &Merges::default();
         let calls = calls.iter().map(|&(id, at_ms, result)| async move {
             runtime.sleep(Duration::from_millis(at_ms)).await;
             let merge = async {

@@ -72,7 +72,8 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
     /// Sends for as long as it is polled.
     pub async fn run(self) {
         let first = Backoff::new(BACKOFF_MIN, self.backoff_max);
-        let (mut window, mut backoff) = (Window::new(WINDOW_INITIAL), first.clone());
+        let mut window = Window::new(WINDOW_INITIAL);
+        let mut backoff = first.clone();
         loop {
             let error = self.send_until_failure(&window).await;
             let is_repeated = self.error.replace(Some(error)).is_some();
@@ -87,9 +88,11 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
     }
 
     async fn send_until_failure(&self, window: &Window) -> String {
-        let (mut in_flight, mut position) = (FuturesOrdered::new(), self.source.acknowledged());
+        let mut in_flight = FuturesOrdered::new();
+        let mut position = self.source.acknowledged();
         let error = loop {
-            let (mut reading, mut is_reading) = (pin!(self.next_batch(position, window)), false);
+            let mut reading = pin!(self.next_batch(position, window));
+            let mut is_reading = false;
             let next = poll_fn(|context| {
                 while let Poll::Ready(Some(delivered)) = in_flight.poll_next_unpin(context) {
                     match delivered {
@@ -150,7 +153,8 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
     }
 
     async fn send_while_busy(&self, request: Bytes, window: &Window) -> Result<(), String> {
-        let (start_ns, mut backoff) = (self.runtime.now_ns(), Backoff::new(BACKOFF_MIN, BUSY_DELAY_MAX));
+        let start_ns = self.runtime.now_ns();
+        let mut backoff = Backoff::new(BACKOFF_MIN, BUSY_DELAY_MAX);
         let elapsed = || Duration::from_nanos(self.runtime.now_ns() - start_ns);
         loop {
             match self.source.send(request.clone()).await {

@@ -18,8 +18,10 @@ const RECOUNT_NS_PER_ROW: u64 = 2_000_000;
 impl<D: Disk, R: Runtime> Leader<D, R> {
     /// Purges for as long as it is polled. It sleeps while the log does not grow.
     pub(crate) async fn purge(&self) {
-        let (partition, runtime) = (&self.partition, &self.core.runtime);
-        let (retry, mut recount_ns) = (partition.health().retry(Job::Trim, partition.row().id), 0);
+        let partition = &self.partition;
+        let runtime = &self.core.runtime;
+        let retry = partition.health().retry(Job::Trim, partition.row().id);
+        let mut recount_ns = 0;
         loop {
             let applied = partition.applied();
             let floor = partition.global().state().map(|state| state.floor()).unwrap_or_default();
@@ -35,7 +37,9 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
     }
 
     async fn purge_and_count(&self, upto: Timestamp, recount_ns: &mut u64) -> Result<(), WriteError> {
-        let (global, runtime, mut next) = (self.partition.global(), &self.core.runtime, Some(Vec::new()));
+        let global = self.partition.global();
+        let runtime = &self.core.runtime;
+        let mut next = Some(Vec::new());
         while let Some(from) = next {
             runtime.yield_if_due().await;
             let purged = global.purge(self.tenure, &from, upto, ROWS_MAX).await?;

@@ -29,7 +29,8 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
             // A full log must not hide the backlog that may have filled it.
             let _ = partition.global().close_time(self.tenure).await;
         }
-        let (state, mut peers) = (self.state()?, Vec::new());
+        let state = self.state()?;
+        let mut peers = Vec::new();
         for follower in self.current_followers()? {
             peers.push(follower.report().await?);
         }
@@ -46,7 +47,8 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
 
 impl<D: Disk, R: Runtime> Follower<D, R> {
     async fn report(&self) -> Result<PeerReport, WriteError> {
-        let (global, settings) = (self.partition.global(), self.core.settings());
+        let global = self.partition.global();
+        let settings = self.core.settings();
         let (backlog_bytes, lag_ms) = self.backlog().await?;
         // On a full disk, the backlog holds space that deletes cannot free. Two full regions would wait for each other.
         let holds_space = lag_ms > settings.interval_ms.saturating_mul(FULL_DISK_INTERVALS)
@@ -54,7 +56,8 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         let mut is_overflowing =
             holds_space || backlog_bytes > settings.backlog_bytes_max || lag_ms > settings.backlog_ms_max;
         if is_overflowing && self.core.runtime.mutant_enabled(mutants::BACKLOG_DROPPED_WITHOUT_ROUND) {
-            let (slot, bytes) = (self.partition.applied(), global.outgoing_bytes());
+            let slot = self.partition.applied();
+            let bytes = global.outgoing_bytes();
             self.sent.set(FeedCursor { slot, bytes, ..FeedCursor::default() });
             is_overflowing = false;
         }
@@ -78,8 +81,10 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
 
     /// The bytes of the unacknowledged writes, and the age of the oldest in milliseconds.
     async fn backlog(&self) -> Result<(u64, u64), WriteError> {
-        let (global, sent) = (self.partition.global(), self.sent.get());
-        let (counted, mut after) = (global.outgoing_bytes().saturating_sub(sent.bytes), sent.slot);
+        let global = self.partition.global();
+        let sent = self.sent.get();
+        let counted = global.outgoing_bytes().saturating_sub(sent.bytes);
+        let mut after = sent.slot;
         for _ in 0..SAMPLES_MAX {
             if after >= global.outgoing_end().min(self.partition.applied()) {
                 return Ok((0, 0));

@@ -60,7 +60,8 @@ impl Page {
 impl<D: Disk, R: Runtime> Follower<D, R> {
     /// Returns the state of a requested comparison, which is queued if it is new.
     pub fn poll_run(&self, id: u64, repair: Option<&Repair>) -> Result<PeerVerification, RequestError> {
-        let (mut runs, now_ns) = (self.runs.borrow_mut(), self.core.runtime.now_ns());
+        let mut runs = self.runs.borrow_mut();
+        let now_ns = self.core.runtime.now_ns();
         if let Some(run) = runs.iter().find(|run| run.id == id) {
             run.polled_ns.set(now_ns);
             return Ok(run.state.borrow().clone());
@@ -71,7 +72,8 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         }
         let state = PeerVerification { region: self.region.clone(), ..PeerVerification::default() };
         let started = Timestamp(self.partition.wall_ns()).max(self.partition.last_timestamp());
-        let (repair, polled_ns) = (repair.cloned(), Cell::new(now_ns));
+        let repair = repair.cloned();
+        let polled_ns = Cell::new(now_ns);
         runs.push(Rc::new(Run { id, repair, started, polled_ns, state: RefCell::new(state.clone()) }));
         self.changed.notify();
         Ok(state)
@@ -90,8 +92,8 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
 
     async fn verify_continuously(&self) {
         let Follower { core, partition, .. } = self;
-        let (retry, mut failures) =
-            (partition.health().retry(Job::RegionVerification, partition.row().id), 0);
+        let retry = partition.health().retry(Job::RegionVerification, partition.row().id);
+        let mut failures = 0;
         self.changed.until(|| self.resync.borrow().is_none()).await;
         self.applied.until(|| self.floor().0 > 0).await;
         loop {
@@ -99,7 +101,8 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
                 retry.succeeded();
                 core.runtime.sleep(pause).await;
             }
-            let (from, mut read_bytes) = (self.notes.borrow().resume.clone(), 0);
+            let from = self.notes.borrow().resume.clone();
+            let mut read_bytes = 0;
             match Box::pin(self.compare_page(&from, &mut read_bytes)).await {
                 Ok(page) => {
                     failures = 0;
@@ -126,7 +129,8 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
 
     /// How long to sleep, unless the next page is due.
     fn pause(&self) -> Option<Duration> {
-        let (settings, notes) = (self.core.settings(), self.notes.borrow());
+        let settings = self.core.settings();
+        let notes = self.notes.borrow();
         let longest = settings.intervals(SLEEP_INTERVALS_MAX);
         if settings.verify_bytes_per_second == 0 {
             return Some(longest);
@@ -154,7 +158,9 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
     fn finish(&self, total: &Verification) {
         let mut notes = self.notes.borrow_mut();
         if total.differences > notes.last.differences {
-            let (partition, region, keys) = (self.partition.row().id.0, &self.region, total.differences);
+            let partition = self.partition.row().id.0;
+            let region = &self.region;
+            let keys = total.differences;
             tracing::error!(partition, %region, keys, "items differ between regions; run `evenkeel region verify`");
         }
         self.compared_ms.set(self.partition.wall_ns() / 1_000_000);
@@ -163,7 +169,8 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
     }
 
     async fn verify_on_request(&self, run: &Run) {
-        let (core, mut from) = (&self.core, Vec::new());
+        let core = &self.core;
+        let mut from = Vec::new();
         while core.runtime.now_ns() - run.polled_ns.get() < ABANDONED_AFTER_NS {
             let mut read_bytes = 0;
             match self.advance(run, &from, &mut read_bytes).await {
@@ -240,12 +247,14 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
     /// Returns `None` if either side has purged tombstones beyond the chosen horizon.
     async fn try_compare_page(&self, from: &[u8], read_bytes: &mut u64) -> Result<Option<Page>, Failure> {
         let Follower { core, partition, remote_floor, .. } = self;
-        let (row, _permit) = (partition.row(), self.limits.verify.acquire(PAGE_BYTES).await);
+        let row = partition.row();
+        let _permit = self.limits.verify.acquire(PAGE_BYTES).await;
         if self.floor().0 == 0 {
             return Err(RequestError::NoHorizon.into());
         }
         // Every floor is a horizon. It must be chosen before either side reads.
-        let (horizon, from) = (self.floor().max(remote_floor.get()), from.max(row.lower.as_slice()));
+        let horizon = self.floor().max(remote_floor.get());
+        let from = from.max(row.lower.as_slice());
         if row.upper.as_deref().is_some_and(|upper| from >= upper) {
             // The comparison had passed the key at which the partition was split.
             return Ok(Some(Page { comparison: Comparison::default(), horizon, next: None }));

@@ -250,7 +250,8 @@ fn spawn_core(config: CoreConfig, make: Main) -> io::Result<thread::JoinHandle<R
         let mailbox = Mailbox::new().map_err(|error| start_error(&config, error))?;
         tasks::begin(&mailbox);
         let main = {
-            let (reactor, backend) = (Rc::clone(&reactor), config.backend);
+            let reactor = Rc::clone(&reactor);
+            let backend = config.backend;
             move |queue| {
                 let core = Core { reactor, backend, queue, origin_ns: system::boot_ns() };
                 core.spawn(deliver_wake_ups(mailbox, core.reactor()));

@@ -182,7 +182,8 @@ pub fn open_files(limit: u64, least: u64, wanted: u64) -> Finding {
 }
 
 pub fn socket_buffers(receive_bytes: usize, send_bytes: usize) -> Finding {
-    let (receive, send) = (integer_size(receive_bytes as u64), integer_size(send_bytes as u64));
+    let receive = integer_size(receive_bytes as u64);
+    let send = integer_size(send_bytes as u64);
     let found = Finding::good("socket buffers", format!("{receive} to receive, {send} to send"));
     if receive_bytes.min(send_bytes) >= SOCKET_BUFFER_BYTES {
         return found;
@@ -216,7 +217,8 @@ pub fn processors(allowed: usize, granted: usize, shards: usize) -> Finding {
 
 /// Checks the memory limit against the total that the named settings allocate.
 pub fn memory(allowed_bytes: u64, given_bytes: u64, settings: &str) -> Finding {
-    let (allowed, given) = (integer_size(allowed_bytes), integer_size(given_bytes));
+    let allowed = integer_size(allowed_bytes);
+    let given = integer_size(given_bytes);
     let found = Finding::good("memory", format!("{allowed}, of which {settings} may use {given}"));
     if given_bytes <= allowed_bytes {
         return found;

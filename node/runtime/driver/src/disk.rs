@@ -180,7 +180,8 @@ impl Inner {
         if self.try_sparse(move |directory| sparse::create(directory, file, bytes)).await? {
             return self.file(file).map(drop);
         }
-        let (directory, caching) = (self.directory.clone(), self.caching);
+        let directory = self.directory.clone();
+        let caching = self.caching;
         let created =
             self.helper.call(move || files::create_temporary(&directory, file, bytes, caching)).await?;
         let created = self.reactor.file(created);
@@ -222,7 +223,8 @@ impl Inner {
     async fn fill(&self, file: FileId, ranges: &[Range<u64>], pace: &impl FillPace) -> io::Result<()> {
         let open = self.file(file)?;
         let ranges: Vec<Range<u64>> = ranges.iter().filter(|bytes| !bytes.is_empty()).cloned().collect();
-        let (directory, reserved) = (self.directory.clone(), ranges.clone());
+        let directory = self.directory.clone();
+        let reserved = ranges.clone();
         self.helper.call(move || files::reserve_unused(&directory, file, &reserved)).await?;
         for bytes in ranges {
             self.fill_with_zeros(&open, bytes, pace).await?;

@@ -262,7 +262,8 @@ mod tests {
         use std::os::unix::fs::MetadataExt;
         const MIB: u64 = 1 << 20;
         let directory = tempfile::tempdir().unwrap();
-        let (directory, pages) = (directory.path(), directory.path().join(PAGES));
+        let pages = directory.path().join(PAGES);
+        let directory = directory.path();
         fs::write(&pages, [7; 4096]).unwrap();
         OpenOptions::new().write(true).open(&pages).unwrap().set_len(2 * MIB).unwrap();
         let run_out = |bytes: Range<u64>| {

@@ -127,7 +127,8 @@ impl Machine {
         found.push(diagnostics::open_files(self.limits.files, needs.files_min, needs.files));
         let memory = |bytes| diagnostics::memory(bytes, needs.memory_bytes, needs.memory_settings);
         found.extend(self.memory_bytes.filter(|_| needs.memory_bytes > 0).map(memory));
-        let (source, sources) = (&self.clock_source, &self.clock_sources);
+        let source = &self.clock_source;
+        let sources = &self.clock_sources;
         found.push(diagnostics::clock_source(source, sources, self.clock_reading_ns));
         found.push(diagnostics::time_service(self.is_synchronised));
         found

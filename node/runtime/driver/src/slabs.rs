@@ -76,7 +76,8 @@ pub struct Slot {
 
 impl Region {
     fn new() -> Region {
-        let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         // SAFETY: an anonymous mapping at an address of the kernel's choice affects no other memory.
         let mapped = unsafe { libc::mmap(std::ptr::null_mut(), REGION_BYTES, access, flags, -1, 0) };
         let start = NonNull::new(mapped.cast()).filter(|_| mapped != libc::MAP_FAILED);

@@ -43,7 +43,8 @@ pub fn extend(directory: &Path, file: FileId, bytes: Range<u64>) -> io::Result<b
 
 /// Whether the shard has outgrown sparse files. If so, reserves blocks for the remaining holes, except in `skipped`.
 pub fn reserve_if_large(directory: &Path, skipped: Option<FileId>) -> io::Result<bool> {
-    let (mut used_bytes, mut sparse) = (0, Vec::new());
+    let mut used_bytes = 0;
+    let mut sparse = Vec::new();
     for (file, length) in files::list(directory)? {
         let allocated = fs::metadata(files::path(directory, file))?.blocks() * STAT_BLOCK_BYTES;
         used_bytes += allocated;
@@ -67,8 +68,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         fs::create_dir(files::wal(directory)).unwrap();
-        let (segment, pages) =
-            (files::path(directory, FileId::Segment(0)), files::path(directory, FileId::Pages));
+        let segment = files::path(directory, FileId::Segment(0));
+        let pages = files::path(directory, FileId::Pages);
         let allocated = || fs::metadata(&segment).unwrap().blocks() * STAT_BLOCK_BYTES;
         assert!(create(directory, FileId::Segment(0), 1 << 20).unwrap());
         assert!(allocated() < 1 << 16);

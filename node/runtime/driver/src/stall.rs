@@ -80,7 +80,8 @@ mod tests {
             detector.record_gap(1000 * MS);
             assert_eq!(detector.record_poll("other", 2 * MS, || unreachable!("sampled just now")), None);
             let stall = detector.record_poll("node/server/src/links/mod.rs", 50 * MS, || (11 + cpu_ms) * MS);
-            let (task, duration) = ("server::links".to_owned(), Duration::from_millis(50));
+            let task = "server::links".to_owned();
+            let duration = Duration::from_millis(50);
             assert_eq!(stall, Some(Stall { task, duration, is_on_cpu }));
         }
     }

@@ -283,7 +283,8 @@ pub fn punch_hole(file: &File, bytes: Range<u64>) -> io::Result<()> {
 }
 
 fn fallocate(file: &File, mode: libc::c_int, bytes: Range<u64>) -> io::Result<()> {
-    let (offset, length) = (bytes.start.cast_signed(), (bytes.end - bytes.start).cast_signed());
+    let offset = bytes.start.cast_signed();
+    let length = (bytes.end - bytes.start).cast_signed();
     // SAFETY: the descriptor is open and nothing else is passed but integers.
     retry_interrupted(|| unsafe { libc::fallocate(file.as_raw_fd(), mode, offset, length) } as isize)
         .map(drop)
@@ -301,7 +302,8 @@ pub fn holes(file: &File) -> io::Result<Vec<Range<u64>>> {
             found => found.map(|offset| offset as u64),
         }
     };
-    let (mut holes, mut start) = (Vec::new(), seek(0, libc::SEEK_HOLE)?);
+    let mut holes = Vec::new();
+    let mut start = seek(0, libc::SEEK_HOLE)?;
     while start < length {
         let end = seek(start, libc::SEEK_DATA)?;
         holes.push(start..end);

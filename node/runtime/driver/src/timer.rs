@@ -67,7 +67,8 @@ pub fn fire() {
 
 /// Resolves when `duration` has passed since it was first polled.
 pub async fn sleep(duration: Duration) {
-    let (mut timer, deadline) = (Timer::new(), now().checked_add(duration));
+    let mut timer = Timer::new();
+    let deadline = now().checked_add(duration);
     poll_fn(|context| timer.poll_at(context, deadline)).await;
 }
 

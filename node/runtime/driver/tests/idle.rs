@@ -50,7 +50,8 @@ fn two_cores_wake_each_other_again_and_again(backend: IoBackend) {
 
 fn cross_thread_wake_ups_reach_a_busy_core(backend: IoBackend) {
     let core = start(backend, |core| async move {
-        let (done, (sender, receiver)) = (Rc::new(Cell::new(false)), oneshot::channel());
+        let done = Rc::new(Cell::new(false));
+        let (sender, receiver) = oneshot::channel();
         let has_heard = Rc::clone(&done);
         core.spawn(async move { has_heard.set(receiver.await.unwrap()) });
         core.yield_now().await;
@@ -65,9 +66,11 @@ fn cross_thread_wake_ups_reach_a_busy_core(backend: IoBackend) {
 fn background_tasks_run_beside_a_busy_task_and_keep_an_idle_core_awake(backend: IoBackend) {
     const TURNS: u32 = 20_000;
     let core = start(backend, |core| async move {
-        let (turns, (sender, ended)) = (Rc::new(Cell::new(0)), oneshot::channel());
+        let turns = Rc::new(Cell::new(0));
+        let (sender, ended) = oneshot::channel();
         core.background().spawn({
-            let (core, turns) = (core.clone(), Rc::clone(&turns));
+            let core = core.clone();
+            let turns = Rc::clone(&turns);
             async move {
                 for turn in 1..=TURNS {
                     turns.set(turn);
@@ -87,9 +90,11 @@ fn background_tasks_run_beside_a_busy_task_and_keep_an_idle_core_awake(backend: 
 
 fn timers_fire_in_the_order_of_their_times_and_never_early(backend: IoBackend) {
     let core = start(backend, |core| async move {
-        let (began, fired) = (Instant::now(), Rc::new(RefCell::new(Vec::new())));
+        let began = Instant::now();
+        let fired = Rc::new(RefCell::new(Vec::new()));
         for number in [3, 1, 4, 2, 0] {
-            let (fired, due) = (Rc::clone(&fired), began + (200 + 2 * number) * MILLISECOND);
+            let fired = Rc::clone(&fired);
+            let due = began + (200 + 2 * number) * MILLISECOND;
             core.spawn(async move {
                 let mut timer = Timer::new();
                 poll_fn(|context| timer.poll_at(context, Some(due))).await;
@@ -107,7 +112,8 @@ fn timers_fire_in_the_order_of_their_times_and_never_early(backend: IoBackend) {
 fn timers_that_were_moved_or_dropped_wake_no_core(backend: IoBackend) {
     const TIMERS: u32 = 50;
     let core = start(backend, |core| async move {
-        let (now, mut moved) = (Instant::now(), Timer::new());
+        let now = Instant::now();
+        let mut moved = Timer::new();
         poll_fn(|context| {
             for due in (1..=TIMERS).map(|number| Some(now + number * 2 * MILLISECOND)) {
                 let _ = (moved.poll_at(context, due), Timer::new().poll_at(context, due));
@@ -126,7 +132,8 @@ fn timers_that_were_moved_or_dropped_wake_no_core(backend: IoBackend) {
 
 fn tasks_end_with_their_core_whether_they_wait_or_run(backend: IoBackend) {
     let held = Arc::new(());
-    let (waiting, running) = (Arc::clone(&held), Arc::clone(&held));
+    let waiting = Arc::clone(&held);
+    let running = Arc::clone(&held);
     let core = start(backend, |core| async move {
         core.spawn(async move {
             let _held = waiting;

@@ -27,7 +27,8 @@ fn timers_fire_while_a_task_stays_busy(backend: IoBackend) {
     let core = start(backend, |core| async move {
         let done = Rc::new(Cell::new(false));
         core.spawn({
-            let (core, done) = (core.clone(), Rc::clone(&done));
+            let core = core.clone();
+            let done = Rc::clone(&done);
             async move {
                 core.sleep(Duration::from_millis(3)).await;
                 done.set(true);

@@ -26,10 +26,12 @@ fn saturate(core: &Core) {
 fn a_datagram_that_has_arrived_is_received_before_a_yield_returns(backend: IoBackend) {
     on_a_core(backend, |core| async move {
         let socket = core.bind_udp("127.0.0.1:0".parse().unwrap()).unwrap();
-        let (address, received) = (socket.local_addr().unwrap(), Rc::new(Cell::new(0)));
+        let address = socket.local_addr().unwrap();
+        let received = Rc::new(Cell::new(0));
         let count = Rc::clone(&received);
         core.spawn(async move {
-            let (mut readiness, mut batch) = (Readiness::default(), ReceiveBatch::default());
+            let mut readiness = Readiness::default();
+            let mut batch = ReceiveBatch::default();
             loop {
                 poll_fn(|context| readiness.poll_ready(&socket, context)).await;
                 socket.try_receive(&mut batch).unwrap();
@@ -53,7 +55,8 @@ fn a_datagram_that_has_arrived_is_received_before_a_yield_returns(backend: IoBac
 fn urgent_work_gets_every_other_slice_of_a_saturated_core(backend: IoBackend) {
     on_a_core(backend, |core| async move {
         saturate(&core);
-        let (runtime, slices) = (core.runtime(), Rc::new(Cell::new(0)));
+        let runtime = core.runtime();
+        let slices = Rc::new(Cell::new(0));
         for slices in vec![Rc::clone(&slices); 1000] {
             core.spawn(async move {
                 loop {
@@ -76,7 +79,8 @@ fn a_core_that_never_sleeps_polls_sockets_disks_mailboxes_and_timers(backend: Io
         core.sleep(MILLISECOND).await;
         core.alarm().unwrap().ring().await.unwrap();
         // Files are opened on another thread, which answers through the mailbox.
-        let (directory, config) = (directory(), DiskConfig { strategy: Some(SyncStrategy::Linked) });
+        let directory = directory();
+        let config = DiskConfig { strategy: Some(SyncStrategy::Linked) };
         let disk = core.open_disk(directory.path(), config).await.unwrap();
         disk.create(FileId::Pages, 4096, &Unpaced).await.unwrap();
     });

@@ -31,7 +31,8 @@ fn datagrams_sent_as_one_batch_come_back_one_by_one(backend: IoBackend) {
     on_a_core(backend, |core| async move {
         let here = core.bind_udp(loopback()).unwrap();
         let there = Rc::new(core.bind_udp(loopback()).unwrap());
-        let (here_address, there_address) = (here.local_addr().unwrap(), there.local_addr().unwrap());
+        let here_address = here.local_addr().unwrap();
+        let there_address = there.local_addr().unwrap();
         let echo = async {
             for (remote, datagram) in receive(&there, 24).await {
                 assert_eq!(remote, here_address);
@@ -74,7 +75,8 @@ fn datagrams_sent_as_one_batch_come_back_one_by_one(backend: IoBackend) {
 fn one_call_sends_to_several_sockets_and_skips_what_cannot_be_sent(backend: IoBackend) {
     on_a_core(backend, |core| async move {
         let [sender, first, second] = [(); 3].map(|()| core.bind_udp(loopback()).unwrap());
-        let (bytes, source) = (vec![7; 70_000], "127.0.0.2".parse().unwrap());
+        let bytes = vec![7; 70_000];
+        let source = "127.0.0.2".parse().unwrap();
         let segments = sender.segments_max().min(3);
         let transmit = |to: &UdpSocket, len: usize, segment_size| Transmit {
             destination: to.local_addr().unwrap(),
@@ -108,7 +110,8 @@ fn one_call_sends_to_several_sockets_and_skips_what_cannot_be_sent(backend: IoBa
 fn a_socket_dropped_after_an_unfinished_wait_releases_its_port(backend: IoBackend) {
     on_a_core(backend, |core| async move {
         let socket = core.bind_udp(loopback()).unwrap();
-        let (address, pause) = (socket.local_addr().unwrap(), Duration::from_millis(20));
+        let address = socket.local_addr().unwrap();
+        let pause = Duration::from_millis(20);
         assert!(unless(core.sleep(pause), socket.readable()).await.is_none());
         drop(socket);
         core.sleep(pause).await;
@@ -119,8 +122,10 @@ fn a_socket_dropped_after_an_unfinished_wait_releases_its_port(backend: IoBacken
 /// Runs both futures to completion in one task.
 trait AwaitWith: Future<Output = ()> + Sized {
     async fn await_with(self, other: impl Future<Output = ()>) {
-        let (mut first, mut second) = (std::pin::pin!(self), std::pin::pin!(other));
-        let (mut first_done, mut second_done) = (false, false);
+        let mut first = std::pin::pin!(self);
+        let mut second = std::pin::pin!(other);
+        let mut first_done = false;
+        let mut second_done = false;
         std::future::poll_fn(move |context| {
             first_done = first_done || first.as_mut().poll(context).is_ready();
             second_done = second_done || second.as_mut().poll(context).is_ready();

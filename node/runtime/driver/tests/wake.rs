@@ -28,7 +28,8 @@ fn a_packet_wakes_a_sleeping_core(backend: IoBackend) {
 
 fn a_write_after_a_packet_wakes_a_sleeping_core(backend: IoBackend) {
     on_a_core(backend, |core| async move {
-        let (directory, mut alarm) = (directory(), core.alarm().unwrap());
+        let directory = directory();
+        let mut alarm = core.alarm().unwrap();
         let disk = core.open_disk(directory.path(), DiskConfig::default()).await.unwrap();
         disk.create(FileId::Pages, BLOCK_BYTES as u64, &Unpaced).await.unwrap();
         let measure = async || {

@@ -179,7 +179,8 @@ pub trait Disk: Clone + 'static {
         buffers: Vec<Self::Buffer>,
     ) -> impl Future<Output = Result<Vec<Self::Buffer>, DiskError>> {
         async move {
-            let (mut read, mut offset) = (Vec::with_capacity(buffers.len()), offset);
+            let mut read = Vec::with_capacity(buffers.len());
+            let mut offset = offset;
             for buffer in buffers {
                 let bytes = buffer.len() as u64;
                 read.push(self.read(file, offset, buffer).await?);

@@ -138,7 +138,8 @@ impl Window {
 
 /// Returns the future's result, or `None` if `end` completes first.
 pub async fn unless<F: Future>(end: impl Future<Output = ()>, future: F) -> Option<F::Output> {
-    let (mut end, mut future) = (pin!(end), pin!(future));
+    let mut end = pin!(end);
+    let mut future = pin!(future);
     poll_fn(|context| match end.as_mut().poll(context) {
         Poll::Ready(()) => Poll::Ready(None),
         Poll::Pending => future.as_mut().poll(context).map(Some),
@@ -215,7 +216,8 @@ mod tests {
 
     /// Polls a future until it ends.
     fn run<F: Future>(future: F) -> F::Output {
-        let (mut future, mut context) = (pin!(future), Context::from_waker(Waker::noop()));
+        let mut future = pin!(future);
+        let mut context = Context::from_waker(Waker::noop());
         loop {
             if let Poll::Ready(output) = future.as_mut().poll(&mut context) {
                 return output;
@@ -234,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_loop_is_polled_only_when_it_was_woken() {
-        let (runtime, polls) = (&TestRuntime::new(1), [Cell::new(0), Cell::new(0)]);
+        let runtime = &TestRuntime::new(1);
+        let polls = [Cell::new(0), Cell::new(0)];
         let sleeper = |index: usize, sleeps: u32| -> NamedLoop<'_> {
             let polls = &polls[index];
             let mut future = Box::pin(async move {
@@ -254,9 +257,11 @@ mod tests {
 
     #[test]
     fn no_more_than_the_limit_run_at_a_time_and_results_stay_in_order() {
-        let (running, most) = (Cell::new(0), Cell::new(0));
+        let running = Cell::new(0);
+        let most = Cell::new(0);
         let one = |index: u32| {
-            let (running, most) = (&running, &most);
+            let running = &running;
+            let most = &most;
             async move {
                 running.set(running.get() + 1);
                 most.set(most.get().max(running.get()));

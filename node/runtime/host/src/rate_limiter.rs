@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn callers_wait_for_recent_predecessors_only() {
-        let (runtime, limiter) = (TestRuntime::new(1), RateLimiter::default());
+        let runtime = TestRuntime::new(1);
+        let limiter = RateLimiter::default();
         let charge = |units| elapsed_ms(&runtime, limiter.charge(&runtime, units, || 1000));
         assert_eq!([500, 1000, 0].map(charge), [500, 1000, 0]);
         runtime.pass(&MemoryDisk::automatic(), Duration::from_secs(10));
@@ -75,7 +76,8 @@ mod tests {
 
     #[test]
     fn concurrent_callers_share_the_rate() {
-        let (runtime, limiter) = (TestRuntime::new(1), RateLimiter::default());
+        let runtime = TestRuntime::new(1);
+        let limiter = RateLimiter::default();
         let callers = [500, 1000, 0].map(|units| limiter.charge(&runtime, units, || 1000));
         assert_eq!(elapsed_ms(&runtime, all(callers)), 1500);
         let waits = [500, 1000].map(|units| limiter.reserve(runtime.now_ns(), units, 1000).as_millis());
@@ -84,7 +86,8 @@ mod tests {
 
     #[test]
     fn a_new_rate_applies_to_waiting_callers_and_a_cancelled_one_leaves_no_debt() {
-        let (runtime, limiter) = (TestRuntime::new(1), RateLimiter::default());
+        let runtime = TestRuntime::new(1);
+        let limiter = RateLimiter::default();
         let start_ns = runtime.now_ns();
         let rate = || if runtime.now_ns() == start_ns { 1000 } else { 0 };
         let callers = [1000; 3].map(|units| limiter.charge(&runtime, units, rate));
@@ -96,7 +99,8 @@ mod tests {
 
     #[test]
     fn with_a_burst_the_rate_holds_although_the_core_is_often_late() {
-        let (runtime, limiter) = (TestRuntime::new(1), RateLimiter::with_burst(Duration::from_millis(10)));
+        let runtime = TestRuntime::new(1);
+        let limiter = RateLimiter::with_burst(Duration::from_millis(10));
         let work = async {
             for _ in 0..100 {
                 runtime.sleep(Duration::from_millis(5)).await;

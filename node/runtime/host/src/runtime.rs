@@ -98,7 +98,8 @@ pub trait Runtime: Clone + 'static {
     /// Returns the future's result, or `None` on timeout.
     fn within<F: Future>(&self, max_wait: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
         async move {
-            let (mut future, mut sleep) = (pin!(future), pin!(self.sleep(max_wait)));
+            let mut future = pin!(future);
+            let mut sleep = pin!(self.sleep(max_wait));
             poll_fn(|context| match future.as_mut().poll(context) {
                 Poll::Ready(output) => Poll::Ready(Some(output)),
                 Poll::Pending => sleep.as_mut().poll(context).map(|()| None),

@@ -179,7 +179,8 @@ mod tests {
 
     #[test]
     fn the_status_reports_identity_and_liveness() {
-        let (readiness, status) = (Arc::<Readiness>::default(), Arc::new(Status::new("node")));
+        let readiness = Arc::<Readiness>::default();
+        let status = Arc::new(Status::new("node"));
         let metrics: MetricsRenderer = Arc::new(String::new);
         let admin =
             Admin { metrics, readiness: readiness.clone(), status: status.clone(), guard: None, https: None };

@@ -185,7 +185,8 @@ mod tests {
 
     #[test]
     fn names_addresses_and_days_are_read() {
-        let ((authority, issuer), (other, _)) = (authority(), authority());
+        let (other, _) = authority();
+        let (authority, issuer) = authority();
         let pem = signed(&issuer, &["db.example.com", "10.0.0.1", "fd00::1"]);
         let read = Certificate::read_all(format!("{pem}{authority}").as_bytes()).unwrap();
         assert_eq!(read[0].names, ["db.example.com", "10.0.0.1", "fd00::1"]);
@@ -212,7 +213,8 @@ mod tests {
 
     #[test]
     fn a_certificate_is_rejected_outside_its_validity_or_under_another_ca() {
-        let ((authority, issuer), (other, _)) = (authority(), authority());
+        let (other, _) = authority();
+        let (authority, issuer) = authority();
         let pem = signed(&issuer, &["node.evenkeel"]);
         let verdict = |authorities: &str, year| check(authorities.as_bytes(), pem.as_bytes(), at(year));
         verdict(&authority, 2025).unwrap();

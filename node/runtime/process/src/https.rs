@@ -106,7 +106,8 @@ impl Https {
     pub fn watch(section: &HttpTlsSection, protocols: Protocols) -> Result<(Https, Renewal), HttpsError> {
         let pem = read(section)?;
         let https = Https::new(&pem, protocols)?;
-        let (files, renewed) = (section.clone(), https.clone());
+        let files = section.clone();
+        let renewed = https.clone();
         let path = section.certificate.display().to_string();
         let reread = move || read(&files).map_err(|error| error.to_string());
         let take = move |pem: &Pem| renewed.renew(pem).map_err(|error| format!("{path}: {error}"));
@@ -167,7 +168,8 @@ pub fn read(section: &HttpTlsSection) -> Result<Pem, HttpsError> {
     let read = |key, path: &Path| {
         std::fs::read(path).map_err(|source| HttpsError::Read { key, path: path.to_owned(), source })
     };
-    let (certificate, key) = (read("certificate", &section.certificate)?, read("key", &section.key)?);
+    let certificate = read("certificate", &section.certificate)?;
+    let key = read("key", &section.key)?;
     Ok(Pem { ca: Vec::new(), certificate, key })
 }
 

@@ -48,7 +48,8 @@ mod tests {
     #[test]
     fn a_thread_without_recent_heartbeats_is_stalled() {
         let now = Instant::now();
-        let (pulse, later) = (Liveness::new("shard", 2, now), now + Duration::from_secs(45));
+        let pulse = Liveness::new("shard", 2, now);
+        let later = now + Duration::from_secs(45);
         pulse.beat(1, now + Duration::from_secs(40));
         assert_eq!(pulse.check_live(now + STALL_TIMEOUT), Ok(()));
         assert_eq!(pulse.check_live(later).unwrap_err(), "shard 0 has been stalled for 45 seconds");

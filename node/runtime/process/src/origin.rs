@@ -199,8 +199,8 @@ mod tests {
 
     #[test]
     fn programs_may_use_service_names_but_browsers_may_not() {
-        let (data, probe) =
-            (BrowserRule::default(), BrowserRule { is_probe: true, ..BrowserRule::default() });
+        let data = BrowserRule::default();
+        let probe = BrowserRule { is_probe: true, ..BrowserRule::default() };
         for (host, [program_data, program_probe, browser]) in [
             ("LOCALHOST:9101", [true; 3]),
             ("[::1]:9101", [true; 3]),

@@ -28,15 +28,19 @@ impl Changes {
         wanted: &C,
     ) -> Result<Changes, ConfigError> {
         let table = |config| Table::try_from(config).map_err(|error| fault("a value", error.to_string()));
-        let (before, now, wanted) = (table(before)?, table(now)?, table(wanted)?);
-        let (taken, waiting) = (differing(sections, &before, &now), differing(sections, &now, &wanted));
+        let before = table(before)?;
+        let now = table(now)?;
+        let wanted = table(wanted)?;
+        let taken = differing(sections, &before, &now);
+        let waiting = differing(sections, &now, &wanted);
         Ok(Changes { taken, waiting })
     }
 }
 
 impl fmt::Display for Changes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (taken, waiting) = (self.taken.join(", "), self.waiting.join(", "));
+        let taken = self.taken.join(", ");
+        let waiting = self.waiting.join(", ");
         match (taken.is_empty(), waiting.is_empty()) {
             (true, true) => write!(f, "nothing has changed"),
             (false, true) => write!(f, "new values applied: {taken}"),

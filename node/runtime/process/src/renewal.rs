@@ -61,7 +61,8 @@ impl Renewal {
     ) -> io::Result<Renewal> {
         trust.describe(|credentials| credentials.is_server = true);
         let mut watch = Watch::new(&section.certificate, used, take);
-        let (file, files) = (watch.file.clone(), section.clone());
+        let file = watch.file.clone();
+        let files = section.clone();
         watch.other_warnings = Box::new(move |now_s| {
             revocations::publish(&trust, &file, now_s);
             revocations::warnings(&trust, &file, now_s).into_iter().chain(reload(&trust).err()).collect()
@@ -121,10 +122,12 @@ struct Watch<Take> {
 
 impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
     fn new(file: &Path, used: Pem, take: Take) -> Watch<Take> {
-        let (file, expiring) = (file.display().to_string(), first_expiry(&used));
+        let file = file.display().to_string();
+        let expiring = first_expiry(&used);
         let urgency = CERTIFICATE_URGENCY.register_gauge(vec![Label::new("file", file.clone())]);
         let left = CERTIFICATE_EXPIRES.register_gauge(vec![Label::new("file", file.clone())]);
-        let (fault, warning) = (None, Warning::default());
+        let fault = None;
+        let warning = Warning::default();
         let other_warnings = Box::new(|_| Vec::new());
         Watch {
             file,
@@ -175,8 +178,8 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
     fn warn_of_expiry(&mut self, now_s: i64) -> Option<String> {
         let &Certificate { begins_s, ends_s, .. } = self.expiring.as_ref()?;
         self.left.set((ends_s - now_s) as f64);
-        let (urgency, text) =
-            (urgency(ends_s - now_s, ends_s - begins_s), expiry_text(&self.file, ends_s, now_s));
+        let urgency = urgency(ends_s - now_s, ends_s - begins_s);
+        let text = expiry_text(&self.file, ends_s, now_s);
         self.urgency.set(urgency as f64);
         if urgency > self.reported {
             if urgency < URGENT {
@@ -202,7 +205,8 @@ fn urgency(left_s: i64, lifetime_s: i64) -> usize {
 }
 
 fn expiry_text(file: &str, ends_s: i64, now_s: i64) -> String {
-    let (day, left_s) = (day(ends_s), ends_s - now_s);
+    let day = day(ends_s);
+    let left_s = ends_s - now_s;
     let left = match left_s / DAY_S {
         0 if left_s < 7200 => format!("{} minutes", left_s / 60),
         0 | 1 => format!("{} hours", left_s / 3600),
@@ -268,7 +272,9 @@ mod tests {
 
     #[test]
     fn persistently_invalid_files_are_reported_and_valid_ones_loaded() {
-        let (used, renewed, taken) = (pem(2030), pem(2032), RefCell::new(0));
+        let used = pem(2030);
+        let renewed = pem(2032);
+        let taken = RefCell::new(0);
         let take = |pem: &Pem| {
             if pem.key == renewed.key {
                 *taken.borrow_mut() += 1;

@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn a_stale_list_and_a_revoked_own_certificate_are_reported() {
-        let (trust, key) = (Trust::new(None), Fingerprint([1; 32]));
+        let trust = Trust::new(None);
+        let key = Fingerprint([1; 32]);
         trust.merge([key], Some(0), 100);
         assert!(warnings(&trust, "node.pem", 160).is_empty());
         trust.describe(|credentials| credentials.key = Some(key));

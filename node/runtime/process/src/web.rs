@@ -133,7 +133,8 @@ async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>, https
             // Its descriptor is free once it has ended.
             drop(oldest.await);
         }
-        let (shown, https) = (shown.clone(), https.clone());
+        let shown = shown.clone();
+        let https = https.clone();
         connections.push_back(evenkeel_tasks::spawn(async move {
             match https {
                 None => serve_connection(Box::new(stream), from, shown).await,
@@ -156,7 +157,8 @@ async fn serve_connection<S: Site>(
 ) {
     let max_wait = shown.max_wait;
     let service = service_fn(move |request: Request<Incoming>| {
-        let (shown, (parts, _)) = (shown.clone(), request.into_parts());
+        let shown = shown.clone();
+        let (parts, _) = request.into_parts();
         let head = RequestHead { method: parts.method, uri: parts.uri, headers: parts.headers };
         async move { Ok::<_, Infallible>(shown.answer(head, Some(from)).await) }
     });
@@ -168,7 +170,8 @@ async fn serve_connection<S: Site>(
 impl<S: Site> GuardedSite<S> {
     /// Serves the page to authorised callers, and only public information to others.
     async fn answer(&self, head: RequestHead, address: Option<SocketAddr>) -> Response<Full<Bytes>> {
-        let (path, is_probe) = (head.uri.path(), self.site.is_probe_path(head.uri.path()));
+        let path = head.uri.path();
+        let is_probe = self.site.is_probe_path(head.uri.path());
         let rule = BrowserRule { is_authenticated: self.guard.is_some(), origins: None, is_probe };
         if let Err(foreign) = rule.check(|name| head.headers.get_all(name).iter().map(HeaderValue::as_bytes))
         {
@@ -239,7 +242,8 @@ mod tests {
         let server = WebServer::open("test", any_port, Secret, None, None, Duration::from_secs(600)).unwrap();
         let connect = || std::net::TcpStream::connect(server.address()).unwrap();
         let mut idle: Vec<_> = (0..CONNECTIONS_MAX).map(|_| connect()).collect();
-        let (mut probe, mut response) = (connect(), String::new());
+        let mut probe = connect();
+        let mut response = String::new();
         probe.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         probe.write_all(b"GET /readyz HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
         probe.read_to_string(&mut response).unwrap();

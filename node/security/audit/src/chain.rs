@@ -30,8 +30,8 @@ impl Head {
     /// Appends an encoded event to the chain, and returns its line with the newline.
     pub fn append(&mut self, trail: Trail, event: &str) -> String {
         self.last += 1;
-        let (fields, Head { last, hash, .. }) =
-            (event.strip_suffix('}').expect("an event is an object"), &self);
+        let fields = event.strip_suffix('}').expect("an event is an object");
+        let Head { last, hash, .. } = &self;
         let hashed = format!(r#"{fields},"trail":"{trail}","sequenceNumber":{last},"previousHash":"{hash}""#);
         self.hash = sha256(&hashed);
         let line = format!("{hashed}{HASH_FIELD}\"{}\"}}\n", self.hash);
@@ -170,7 +170,8 @@ mod tests {
     use crate::Event;
 
     fn chain(name: &str) -> [String; 4] {
-        let (mut head, mut event) = (Head::default(), Event::default());
+        let mut head = Head::default();
+        let mut event = Event::default();
         event.add_parameter("a", name);
         event.add_parameter("hash", "a parameter may have any name");
         [(); 4].map(|()| head.append(Trail::Data, &event.clone().encode()))
@@ -185,7 +186,8 @@ mod tests {
 
     #[test]
     fn overlaps_pass_and_every_other_difference_is_found() {
-        let ([a, b, c, d], other) = (&chain("ann"), chain("bob"));
+        let [a, b, c, d] = &chain("ann");
+        let other = chain("bob");
         assert_eq!(problems(&[(1, 2, &[a, b]), (1, 3, &[a, b, c]), (4, 4, &[d])]), "");
         assert_eq!(problems(&[(3, 4, &[c, d])]), "events 1 to 2 are missing before x");
         assert_eq!(problems(&[(1, 3, &[a, b, c])]), "events 4 to 4 are missing before the end");

@@ -93,7 +93,8 @@ impl Queue {
             events[index].event_count += 1;
             return;
         }
-        let (sender, free) = (sender.unwrap_or_default(), 2 * EVENTS_MAX - events.len());
+        let sender = sender.unwrap_or_default();
+        let free = 2 * EVENTS_MAX - events.len();
         if let Some(share) = senders.get_mut(sender).filter(|share| share.waiting >= free) {
             share.dropped += 1;
             return;
@@ -149,7 +150,9 @@ impl Queue {
     }
 
     fn next_batch(&self) -> Option<Vec<String>> {
-        let (mut state, mut batch, mut bytes) = (self.state(), Vec::new(), 0);
+        let mut state = self.state();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         if let Some(failed) = state.failed.pop() {
             return Some(failed);
         }

@@ -23,8 +23,8 @@ impl Selection {
     pub fn new(rows: &SecurityRows) -> Selection {
         let mut selection = Selection::default();
         for row in rows.with_prefix(SELECTION_PREFIX) {
-            let (table, stripped) =
-                (&row.name[SELECTION_PREFIX.len()..], row.value.strip_suffix(KEYS_SUFFIX.as_bytes()));
+            let table = &row.name[SELECTION_PREFIX.len()..];
+            let stripped = row.value.strip_suffix(KEYS_SUFFIX.as_bytes());
             let events = stripped.unwrap_or(&row.value);
             selection.tables.insert(table.to_owned(), [events != b"write", events != b"read"]);
             selection.with_keys.extend(stripped.map(|_| table.to_owned()));

@@ -199,7 +199,9 @@ mod tests {
     /// The second vector of appendix C.2.
     #[test]
     fn the_cipher_is_that_of_rfc_8452() {
-        let (mut secret, mut nonce, mut data) = ([0; KEY_BYTES], [0; NONCE_BYTES], [0; 8]);
+        let mut secret = [0; KEY_BYTES];
+        let mut nonce = [0; NONCE_BYTES];
+        let mut data = [0; 8];
         (secret[0], nonce[0], data[0]) = (1, 3, 1);
         let seal = DataKey::new(7, &secret).encrypt(nonce, &[], &mut data);
         assert_eq!(u64::from_be_bytes(data), 0xc2ef328e5c71c83b);
@@ -209,9 +211,11 @@ mod tests {
 
     #[test]
     fn any_change_is_rejected_and_reveals_no_plaintext() {
-        let (keys, mut data) = (DataKeys::new([key(1)]), *b"an item");
+        let keys = DataKeys::new([key(1)]);
+        let mut data = *b"an item";
         let seal = keys.encrypt([9; NONCE_BYTES], b"here", &mut data);
-        let (ciphertext, wrong) = (data, Err(KeyError::Wrong { key_id: 1 }));
+        let ciphertext = data;
+        let wrong = Err(KeyError::Wrong { key_id: 1 });
         for at in 0..SEAL_BYTES {
             let mut changed = seal.to_bytes();
             changed[at] ^= 2;

@@ -44,7 +44,8 @@ impl KeyFile {
             }
             Err(_) => secret(&bytes).map(|key| vec![key]),
         };
-        let (path, keys) = (path.to_owned(), keys.unwrap_or_default());
+        let path = path.to_owned();
+        let keys = keys.unwrap_or_default();
         if keys.is_empty() { Err(KeyError::Malformed { path }) } else { Ok(KeyFile { path, keys }) }
     }
 

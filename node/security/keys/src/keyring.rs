@@ -44,7 +44,8 @@ impl Keyring {
         drives: &[PathBuf],
         store: Option<u128>,
     ) -> Result<Option<Keyring>, KeyError> {
-        let (mut intact, mut failure) = (Vec::new(), None);
+        let mut intact = Vec::new();
+        let mut failure = None;
         for path in paths(drives) {
             match Stored::read(&path) {
                 Ok(copy) => intact.extend(copy.filter(|copy| store.is_none_or(|store| store == copy.store))),
@@ -73,7 +74,8 @@ impl Keyring {
         {
             return Err(KeyError::NewerKeyring { path });
         }
-        let (line, mut result) = (self.stored.line(), Ok(()));
+        let line = self.stored.line();
+        let mut result = Ok(());
         for path in paths(drives) {
             let saved = match fs::read(&path) {
                 // An earlier attempt may have failed after the rename.
@@ -152,7 +154,8 @@ impl Stored {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(failed("read", path))?,
         };
-        let (line, path) = (String::from_utf8_lossy(&bytes), path.to_owned());
+        let line = String::from_utf8_lossy(&bytes);
+        let path = path.to_owned();
         match line.split_once(' ').filter(|(sum, body)| *sum == checksum(body)) {
             Some((_, body)) => Stored::parse(body).map(Some).ok_or(KeyError::TooNew { path }),
             None => Err(KeyError::DamagedKeyring { path }),

@@ -102,7 +102,8 @@ impl Vault {
     /// Calls an operation, and returns one field of its result.
     fn call(&self, operation: &str, request: &Value, field: &str) -> Result<String, KeyError> {
         let url = format!("{}/{operation}/{}", self.engine, self.key);
-        let (token, roots) = (self.token()?, self.roots()?);
+        let token = self.token()?;
+        let roots = self.roots()?;
         // On a thread of its own, because the caller may be inside another runtime.
         let post = || self.post(&url, token, roots, request).map_err(|error| root_cause(&*error));
         let response =
@@ -215,8 +216,8 @@ mod tests {
     fn the_token_is_renewed_repeatedly() {
         use std::io::{BufRead, BufReader, Write};
 
-        let (listener, token) =
-            (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let token = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(token.path(), "secret\n").unwrap();
         let section = EncryptionSection {
             vault_address: Some(format!("http://{}", listener.local_addr().unwrap())),
@@ -227,7 +228,8 @@ mod tests {
         let root = crate::RootKey::new(&section).unwrap().unwrap();
         root.keep_token_alive().unwrap();
         for stream in listener.incoming().take(2) {
-            let (mut stream, mut request) = (stream.unwrap(), Vec::new());
+            let mut stream = stream.unwrap();
+            let mut request = Vec::new();
             BufReader::new(&stream).read_until(b'}', &mut request).unwrap();
             let request = String::from_utf8(request).unwrap();
             assert!(
@@ -242,8 +244,8 @@ mod tests {
     #[test]
     fn only_an_outage_is_transient() {
         for (status, is_transient) in [(503, true), (429, true), (403, false), (307, false), (200, false)] {
-            let (status, body) =
-                (StatusCode::from_u16(status).unwrap(), json!({ "errors": ["the\n\treason"] }));
+            let status = StatusCode::from_u16(status).unwrap();
+            let body = json!({ "errors": ["the\n\treason"] });
             let error = extract(String::new(), status, &body, "plaintext").unwrap_err();
             assert_eq!(error.is_transient(), is_transient);
             assert!(error.to_string().contains("the reason"), "{error}");
@@ -253,7 +255,8 @@ mod tests {
     #[test]
     fn no_token_is_read_for_plain_http_beyond_loopback() {
         let token = |address: &str, allow_plain_http| {
-            let (vault_address, vault_key) = (Some(address.to_owned()), Some("key".to_owned()));
+            let vault_address = Some(address.to_owned());
+            let vault_key = Some("key".to_owned());
             let section =
                 EncryptionSection { vault_address, vault_key, allow_plain_http, ..Default::default() };
             Vault::new(&section).unwrap().token()

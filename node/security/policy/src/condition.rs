@@ -242,7 +242,8 @@ impl Condition {
             return Err(format!("condition operator {name} does not apply to {key_name}"));
         }
         let values = texts(key_name, values)?;
-        let (is_negated, mut tests) = (base.contains("Not"), Vec::new());
+        let is_negated = base.contains("Not");
+        let mut tests = Vec::new();
         for value in &values {
             let own_account = arns
                 .home

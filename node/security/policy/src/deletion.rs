@@ -69,7 +69,8 @@ impl Deletion<'_> {
     /// The values by which a statement allows the principal, or exempts it from a Deny: as JSON, and as text.
     fn grants(self, statement: &str) -> Vec<(&str, String)> {
         let Ok(mut object) = Object::parse(statement) else { return Vec::new() };
-        let (is_deny, path) = (object.is_deny() == Ok(true), Principal::from(self.principal).path());
+        let is_deny = object.is_deny() == Ok(true);
+        let path = Principal::from(self.principal).path();
         let is_arn = |text: &str| principal_path(text).is_ok_and(|found| found == path);
         let mut grants = Vec::new();
         let principals = object.take(if is_deny { "NotPrincipal" } else { "Principal" });

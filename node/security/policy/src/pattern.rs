@@ -33,7 +33,9 @@ impl Pattern {
 
     /// Compiles text with variables.
     pub fn parse(text: &str, has_wildcards: bool) -> Result<Pattern, String> {
-        let (mut compiled, mut variables, mut rest) = (Vec::new(), Vec::new(), text);
+        let mut compiled = Vec::new();
+        let mut variables = Vec::new();
+        let mut rest = text;
         while let Some((before, after)) = rest.split_once("${") {
             compiled.extend(tokens(before, has_wildcards));
             let (name, after) =
@@ -70,7 +72,8 @@ impl Pattern {
         value: impl Fn(&Variable) -> Option<V>,
     ) -> bool {
         // The position after the last `*`, and the text that it has not consumed.
-        let (mut index, mut retry) = (0, None);
+        let mut index = 0;
+        let mut retry = None;
         loop {
             let is_match = match self.0.get(index) {
                 None if text.next().is_none() => return true,

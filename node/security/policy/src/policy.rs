@@ -171,7 +171,8 @@ pub(crate) fn statements(document: &str) -> Result<Vec<&str>, String> {
     let mut object = Object::parse(document.trim_start_matches('\u{FEFF}'))
         .map_err(|reason| format!("invalid JSON: {reason}"))?;
     object.text("Id")?;
-    let (version, statements) = (object.text("Version")?, object.take("Statement"));
+    let version = object.text("Version")?;
+    let statements = object.take("Statement");
     object.finish()?;
     match version.as_deref() {
         Some("2012-10-17") => {}

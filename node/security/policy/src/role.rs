@@ -151,13 +151,15 @@ impl TrustStatement {
     fn parse(json: &str, home: &Home) -> Result<TrustStatement, String> {
         let mut object = Object::parse(json)?;
         object.text("Sid")?;
-        let (is_deny, condition) = (object.is_deny()?, object.take("Condition"));
+        let is_deny = object.is_deny()?;
+        let condition = object.take("Condition");
         let provider = object.take("Principal").and_then(federated_provider);
         let (principal, provider) = provider
             .ok_or(r#"Principal must be {"Federated": "arn:aws:iam::ACCOUNT:oidc-provider/ISSUER"}"#)?;
         let mut actions = Vec::new();
         for name in texts("Action", object.take("Action").ok_or("Action is required")?)? {
-            let (pattern, before) = (Pattern::wildcards(&name.to_lowercase()), actions.len());
+            let pattern = Pattern::wildcards(&name.to_lowercase());
+            let before = actions.len();
             actions.extend(
                 [ASSUME_ROLE, TAG_SESSION]
                     .into_iter()

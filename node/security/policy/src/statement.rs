@@ -69,8 +69,10 @@ impl Statement {
     pub fn parse(json: &str, scope: Scope<'_>, home: Option<&Home>) -> Result<Statement, String> {
         let mut object = Object::parse(json)?;
         object.text("Sid")?;
-        let (is_deny, condition) = (object.is_deny(), object.take("Condition"));
-        let (principal, action) = (object.either("Principal")?, object.either("Action")?);
+        let is_deny = object.is_deny();
+        let condition = object.take("Condition");
+        let principal = object.either("Principal")?;
+        let action = object.either("Action")?;
         let resource = object.either("Resource")?;
         object.finish()?;
         let is_deny = is_deny?;

@@ -42,8 +42,8 @@ fn patterns_agree_with_a_recursive_matcher() {
     };
     let texts = words(&["a", "b"], 5);
     for source in words(&["a", "b", "*", "?", "${aws:username}"], 4) {
-        let (pattern, plain) =
-            (Pattern::parse(&source, true).unwrap(), source.replace("${aws:username}", "ab"));
+        let pattern = Pattern::parse(&source, true).unwrap();
+        let plain = source.replace("${aws:username}", "ab");
         for text in &texts {
             let expected = expected(plain.as_bytes(), text.as_bytes());
             assert_eq!(pattern.matches(text.chars(), "ab"), expected, "{source} {text}");
@@ -53,7 +53,8 @@ fn patterns_agree_with_a_recursive_matcher() {
 
 #[test]
 fn statements_match_actions_resources_and_principals() {
-    let (index, table) = (Resource::Index("orders", "by-date"), format!("{ARN}:table/orders"));
+    let index = Resource::Index("orders", "by-date");
+    let table = format!("{ARN}:table/orders");
     let iam = |path: &str| json!({ "AWS": format!("arn:aws:iam::111122223333:{path}") });
     let stream = format!("{table}/stream/1970-01-01T00:00:01.000");
     let cases = [
@@ -195,7 +196,8 @@ fn conditions_that_requests_can_avoid_get_warnings() {
         let policy = parse(json!({ "Action": action, "Condition": { operator: { key: "a" } } })).unwrap();
         policy.warnings(Scope::User).concat()
     };
-    let (all, keys) = ("ForAllValues:StringEquals", "dynamodb:LeadingKeys");
+    let all = "ForAllValues:StringEquals";
+    let keys = "dynamodb:LeadingKeys";
     assert!(warnings("dynamodb:Scan", all, keys).contains("Scan can read all items"));
     assert_eq!(warnings("dynamodb:Query", all, keys) + &warnings("*", "StringEquals", keys), "");
     assert!(warnings("dynamodb:GetItem", all, "dynamodb:Attributes").contains("dynamodb:Select"));
@@ -328,11 +330,13 @@ fn other_regions_and_accounts_grant_nothing_and_restrict_until_the_switch() {
     let ignoring = Home { region: Some("eu".into()), ..Home::default() };
     let enforcing = Home { checks_region: true, account: Some("111122223333".into()), ..ignoring.clone() };
     let table = |place: &str| format!("arn:aws:dynamodb:{place}:table/orders");
-    let (partner, own) = ("arn:aws:iam::999999999999:user/ann", "arn:aws:iam::111122223333:user/ann");
+    let partner = "arn:aws:iam::999999999999:user/ann";
+    let own = "arn:aws:iam::111122223333:user/ann";
     let condition = |operator: &str, key: &str, value: &str| json!({ operator: { key: value } });
     let arn_is = |operator: &str, value: &str| condition(operator, "aws:PrincipalArn", value);
     let region_is = |value: &str| condition("StringEquals", "aws:RequestedRegion", value);
-    let (no, deny) = (Unspecified, |key: &str, value: Value| json!({ "Effect": "Deny", key: value }));
+    let no = Unspecified;
+    let deny = |key: &str, value: Value| json!({ "Effect": "Deny", key: value });
     let deny_except = |arn| json!({ "Effect": "Deny", "Resource": null, "NotResource": arn });
     // The decisions by default, after `ignore-arns` and after `enforce-arns`; whether it can be stored without an account.
     let cases = [
@@ -366,7 +370,8 @@ fn other_regions_and_accounts_grant_nothing_and_restrict_until_the_switch() {
             Some(_) => Holder::Table("orders".into()),
             None => Holder::User("ann".into(), "main".into()),
         };
-        let (name, mut policies) = (holder.row_name(TableId(7)), Policies::default());
+        let name = holder.row_name(TableId(7));
+        let mut policies = Policies::default();
         let stored = StoredPolicy { holder, is_enforced: true, document: document(changes.clone()) };
         for (setting, expected) in [&Home::default(), &ignoring, &enforcing].into_iter().zip(decisions) {
             let rows = [
@@ -377,8 +382,8 @@ fn other_regions_and_accounts_grant_nothing_and_restrict_until_the_switch() {
             let rows: SecurityRows =
                 rows.into_iter().map(|(name, value)| SecurityRow { name, revision: 1, value }).collect();
             policies = policies.updated(&rows);
-            let (decision, home) =
-                (policies.decide("ann", "Scan", ORDERS, Some(&Context::default())), Home::from_rows(&rows));
+            let decision = policies.decide("ann", "Scan", ORDERS, Some(&Context::default()));
+            let home = Home::from_rows(&rows);
             assert_eq!(decision, expected, "{changes} {home:?}");
             assert_eq!(
                 stored.validate(&home, &Routers::default(), false).is_ok(),

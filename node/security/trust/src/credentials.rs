@@ -130,7 +130,8 @@ impl Registry {
 
     /// The id, the age in milliseconds and the report of each running process.
     pub fn list(&self, now_ms: u64) -> Vec<(u64, u64, Vec<u8>)> {
-        let (servers, applications) = (lock(&self.servers), lock(&self.applications));
+        let servers = lock(&self.servers);
+        let applications = lock(&self.applications);
         let all = servers.latest.iter().chain(&applications.latest);
         let all = all.map(|(id, (at_ms, report))| (*id, now_ms.abs_diff(*at_ms), report.clone()));
         all.filter(|(_, age_ms, _)| *age_ms < REPORT_LIFETIME_MS).collect()

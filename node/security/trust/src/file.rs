@@ -16,7 +16,8 @@ pub fn default_path(certificate: &Path) -> PathBuf {
 
 /// Reads what is intact. The catalogue supplies the rest later.
 pub(crate) fn read(path: &Path) -> List {
-    let (mut list, file) = (List::default(), path.display());
+    let mut list = List::default();
+    let file = path.display();
     let bytes = fs::read(path).unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {
             tracing::warn!(%file, "cannot read the revocation list: {error}");

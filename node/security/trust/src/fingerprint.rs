@@ -81,7 +81,8 @@ mod tests {
     #[test]
     fn a_certificate_is_identified_by_its_key_in_any_encoding() {
         let issued = rcgen::generate_simple_self_signed([]).unwrap();
-        let (der, key) = (issued.cert.der(), Fingerprint::of(&issued.signing_key.subject_public_key_info()));
+        let der = issued.cert.der();
+        let key = Fingerprint::of(&issued.signing_key.subject_public_key_info());
         assert_eq!(Fingerprint::of_key(der), Some(key));
         assert_eq!(Fingerprint::of_key(issued.cert.pem().as_bytes()), Some(key));
         assert_eq!(Fingerprint::of_peer(Some(&vec![der.clone()])), Some(key));

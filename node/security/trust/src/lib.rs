@@ -99,7 +99,8 @@ impl Trust {
         now_s: u64,
     ) {
         let mut state = lock(&self.state);
-        let (list, confirmed_s) = (&mut state.list, age_s.map(|age_s| now_s.saturating_sub(age_s)));
+        let list = &mut state.list;
+        let confirmed_s = age_s.map(|age_s| now_s.saturating_sub(age_s));
         let count = list.keys.len();
         list.keys.extend(keys);
         // The clock may have been set back.
@@ -135,7 +136,8 @@ impl Trust {
 
     /// Records the CAs and the certificate, each in PEM or DER, once new connections use them.
     pub fn loaded(&self, ca: &[u8], certificate: &[u8]) {
-        let (authorities, credentials) = (Fingerprint::of_subjects(ca), &mut lock(&self.state).credentials);
+        let authorities = Fingerprint::of_subjects(ca);
+        let credentials = &mut lock(&self.state).credentials;
         // CAs may share a name, so compare their keys.
         let keys = Fingerprint::of_authority_keys(ca);
         let is_dropped = credentials.authority_keys.iter().any(|key| !keys.contains(key));
@@ -219,7 +221,8 @@ mod tests {
     #[test]
     fn only_dropping_a_ca_starts_an_epoch() {
         let [old, new] = [(); 2].map(|()| rcgen::generate_simple_self_signed([]).unwrap().cert.pem());
-        let (trust, both) = (Trust::new(None), format!("{new}{old}"));
+        let trust = Trust::new(None);
+        let both = format!("{new}{old}");
         for (ca, epoch) in [(&old, 0), (&both, 0), (&new, 1), (&new, 1)] {
             trust.loaded(ca.as_bytes(), old.as_bytes());
             assert_eq!(*trust.changes().borrow(), epoch);

@@ -71,7 +71,8 @@ impl NodeConfig {
 
     /// The id on the drives of a node without `node.id`, or 0.
     fn assigned_id(&self) -> Result<u32, ConfigError> {
-        let (node, cluster) = (&self.node, &self.cluster);
+        let node = &self.node;
+        let cluster = &self.cluster;
         if node.name.is_none() {
             return Err(fault("node.id", "must be a number above 0, unless node.name is set"));
         }

@@ -77,7 +77,8 @@ impl Buffers {
         let part = |divisor: u64, min: usize, max: usize| {
             (shard_bytes / divisor).clamp(min as u64, max as u64) as usize
         };
-        let (min, max) = (RegionBuffers::MIN, RegionBuffers::MAX);
+        let min = RegionBuffers::MIN;
+        let max = RegionBuffers::MAX;
         Buffers {
             requests: RequestMemory(part(REQUEST_DIVISOR, RequestMemory::MIN.0, RequestMemory::MAX.0)),
             regions: RegionBuffers {
@@ -169,7 +170,8 @@ impl NodeConfig {
 
     /// The CPUs for this node's shards: its share of the machine, or all if the share is too small.
     pub(crate) fn topology(&self) -> Topology {
-        let (machine, (index, count)) = (Topology::read(), self.colocation());
+        let machine = Topology::read();
+        let (index, count) = self.colocation();
         let share = machine.share(index, count);
         if share.cpu_count() < self.own().shards.into() { machine } else { share }
     }
@@ -180,7 +182,8 @@ impl NodeConfig {
     }
 
     pub(super) fn resources(&self) -> Result<Resources, ConfigError> {
-        let (machine, (index, count)) = (Topology::read(), self.colocation());
+        let machine = Topology::read();
+        let (index, count) = self.colocation();
         // A small virtual machine's two CPUs are siblings, and still get two shards.
         let cores = machine.share(index, count).core_count().max(machine.cpu_count().min(2));
         Ok(Resources {

@@ -51,7 +51,8 @@ impl Record {
     }
 
     fn write(&self, data: &[PathBuf]) -> Result<(), StoreError> {
-        let (directory, text) = (directory(data), toml::to_string(self).expect("a nonce has 63 bits"));
+        let directory = directory(data);
+        let text = toml::to_string(self).expect("a nonce has 63 bits");
         let path = directory.join(FILE);
         let written = create_dir(directory).and_then(|()| write_file(&path, text.as_bytes()));
         written.map_err(|source| StoreError::File { path, source })

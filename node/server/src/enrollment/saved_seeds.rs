@@ -36,7 +36,8 @@ impl SavedSeeds {
                 .collect();
             if !seeds.is_empty() && seeds != self.seeds && writer.as_ref().is_none_or(JoinHandle::is_finished)
             {
-                let (path, text) = (self.path.clone(), seeds.join("\n"));
+                let path = self.path.clone();
+                let text = seeds.join("\n");
                 let write = move || {
                     if let Err(error) = write_file(&path, text.as_bytes()) {
                         tracing::warn!(

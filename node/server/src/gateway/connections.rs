@@ -131,13 +131,15 @@ impl Connections {
 
     /// Finds the one region whose CA has certified the peer as a node, or closes the connection.
     fn authenticate(&self, connection: &Connection) {
-        let (verifiers, mut regions) = (self.verifiers.borrow(), self.regions.borrow_mut());
+        let verifiers = self.verifiers.borrow();
+        let mut regions = self.regions.borrow_mut();
         let matching = verifiers.iter().filter(|(_, verifier)| verifier.accepts(connection));
         let (removed, paired): (Vec<_>, Vec<_>) = matching.partition(|(region, _)| *region == REMOVED);
         let mut matching = if paired.is_empty() { removed } else { paired }.into_iter();
         let before = regions.remove(&connection.id());
         let has_departed = |region: &String| {
-            let (node, key) = (connection.node(), connection.fingerprint().map(Fingerprint));
+            let node = connection.node();
+            let key = connection.fingerprint().map(Fingerprint);
             self.departures.borrow().get(region).is_some_and(|departures| departures.contains(node, key))
         };
         match (matching.next(), matching.next()) {
@@ -155,7 +157,8 @@ impl Connections {
 
     /// Queues a request, unless its connection is congested. The receiver fails if the connection is lost.
     fn send(&self, lane: &Lane, request_id: u64, request: Encoder<'_>) -> Option<oneshot::Receiver<Frame>> {
-        let (connection, (sender, response)) = (lane.connection(), oneshot::channel());
+        let connection = lane.connection();
+        let (sender, response) = oneshot::channel();
         let bytes_max = connection.sendable_bytes(QUEUE_TIME_MAX).min(UNANSWERED_BYTES_MAX);
         let mut waiting = self.waiting.borrow_mut();
         if waiting.get(&connection.id()).is_some_and(|unanswered| unanswered.bytes > bytes_max) {
@@ -182,8 +185,8 @@ impl Connections {
     }
 
     async fn lane(&self, destination: Destination, request_id: u64) -> Result<Lane, LinkFailure> {
-        let (runtime, outbound) =
-            (self.core.runtime(), self.outbound.borrow_mut().entry(destination.clone()).or_default().clone());
+        let runtime = self.core.runtime();
+        let outbound = self.outbound.borrow_mut().entry(destination.clone()).or_default().clone();
         let mut dialled = outbound.lock().await;
         let is_current = |dialled: &Dialled| {
             dialled.lanes.as_ref().is_ok_and(|lanes| !lanes[0].is_closed())

@@ -178,7 +178,8 @@ impl ActiveLink {
         } else if self.timer_ns <= now_ns {
             // Deadlines only rise, so a running timer is early enough.
             self.timer_ns = due_ns;
-            let (runtime, connection) = (self.runtime, self.connection.clone());
+            let runtime = self.runtime;
+            let connection = self.connection.clone();
             runtime.spawn_unboxed(async move {
                 while let Some(left_ns @ 1..) = due_ns.checked_sub(runtime.now_ns()) {
                     runtime.sleep(Duration::from_nanos(left_ns)).await;

@@ -199,7 +199,8 @@ impl Links {
         if wanted != self.own || from == self.own {
             return Err(mismatch(format!("this is {}, not {wanted}", self.own)));
         }
-        let (lowest, written) = (join.log_version_min.into(), join.log_version.into());
+        let lowest = join.log_version_min.into();
+        let written = join.log_version.into();
         let log_version = self
             .negotiate(from, lowest, written)
             .map_err(|message| Refusal::new(Cause::VersionMismatch, message))?;
@@ -271,7 +272,8 @@ impl Links {
             return;
         }
         link.dialing.set(true);
-        let (links, link) = (self.this.upgrade().expect("whoever calls a method holds it"), link.clone());
+        let links = self.this.upgrade().expect("whoever calls a method holds it");
+        let link = link.clone();
         self.core.runtime().spawn(async move {
             let opened = links.open(&link).await;
             link.dialing.set(false);
@@ -399,7 +401,8 @@ impl Outbox for Links {
             }
             _ => None,
         };
-        let (link, mut last) = (self.link(to), self.last_accept.borrow_mut());
+        let link = self.link(to);
+        let mut last = self.last_accept.borrow_mut();
         let Some((table, last)) = last.as_mut().filter(|(_, last)| identity(last) == identity(outline))
         else {
             return false;

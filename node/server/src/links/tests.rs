@@ -34,8 +34,10 @@ impl Authority {
         let names: Vec<String> = names.iter().map(ToString::to_string).collect();
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(names).unwrap().signed_by(&key, &self.issuer).unwrap().pem();
-        let (authority, key) = (self.pem.as_bytes(), key.serialize_pem());
-        let (certificate, key) = (certificate.as_bytes(), key.as_bytes());
+        let authority = self.pem.as_bytes();
+        let key = key.serialize_pem();
+        let certificate = certificate.as_bytes();
+        let key = key.as_bytes();
         EndpointConfig {
             addr: address,
             server_tls: Some(evenkeel_quic::server_tls(authority, certificate, key).unwrap()),
@@ -127,7 +129,8 @@ impl Side {
         let endpoint = Endpoint::bind(core, config).unwrap();
         let nodes = Rc::new(Nodes::new(Vec::new(), vec![HOLDER]));
         nodes.learn(address(node, endpoint.local_addr()));
-        let (own, names) = (place.node, Arc::default());
+        let own = place.node;
+        let names = Arc::default();
         let peers = Peers::new(core.clone(), endpoint.clone(), CLUSTER, own, 1, nodes.clone(), names);
         let peers = Rc::new(peers);
         let links = Links::new(core.clone(), place, peers.clone(), nodes.clone());
@@ -154,7 +157,8 @@ impl Side {
 }
 
 fn address(node: u32, at: SocketAddr) -> NodeAddress {
-    let (zone, host) = ("a".to_owned(), at.ip().to_string());
+    let zone = "a".to_owned();
+    let host = at.ip().to_string();
     NodeAddress { id: NodeId(node), zone, host, port_base: at.port(), shards: 1 }
 }
 
@@ -192,7 +196,9 @@ fn accept(partition: u64, slot: u64, bytes: usize) -> CoreMessage {
     let after = Anchor { slot: Slot(slot - 1), checksum: 1 };
     let generation = Generation(1);
     let message = Message::Accept { ballot, generation, after, chosen: Slot(0) };
-    let (votes, entries, members) = (Vec::new(), vec![entry], None);
+    let votes = Vec::new();
+    let entries = vec![entry];
+    let members = None;
     CoreMessage::Group(GroupMessage {
         partition: PartitionId(partition),
         generation,
@@ -240,7 +246,8 @@ fn on_a_core<Run: Future<Output = ()> + 'static>(test: impl FnOnce(Core) -> Run 
 fn records_that_get_no_vote_still_arrive_in_shared_frames() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         let before = one.links.counts().sent.get();
@@ -257,7 +264,8 @@ fn records_that_get_no_vote_still_arrive_in_shared_frames() {
 fn messages_of_every_size_arrive_both_ways_over_one_connection() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         for (from, to) in [(&one, &two), (&two, &one)] {
@@ -290,7 +298,8 @@ fn messages_of_every_size_arrive_both_ways_over_one_connection() {
 fn a_small_message_does_not_wait_for_large_ones_of_other_groups() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         for partition in 1..=6 {
@@ -307,7 +316,8 @@ fn messages_of_thousands_of_groups_are_batched() {
     on_a_core(|core| async move {
         const GROUPS: u64 = 3000;
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         let before = (one.endpoint.statistics().datagrams_sent, one.links.counts().dropped.get());
@@ -325,7 +335,8 @@ fn messages_of_thousands_of_groups_are_batched() {
 fn a_released_link_is_closed_and_the_next_message_opens_it_again() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         one.links.release(two.place);
@@ -338,11 +349,13 @@ fn a_released_link_is_closed_and_the_next_message_opens_it_again() {
 fn a_late_connection_attempt_does_not_replace_a_link_or_report_a_fault() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         let opened = || [&one, &two].map(|side| side.links.counts().opened.get());
-        let (before, link) = (opened(), two.links.link(one.place));
+        let before = opened();
+        let link = two.links.link(one.place);
         assert_eq!(two.links.open(&link).await, Ok(()));
         assert_eq!(opened(), before);
         two.add_peer(&start(&core, &Authority::new(), 1));
@@ -354,7 +367,8 @@ fn a_late_connection_attempt_does_not_replace_a_link_or_report_a_fault() {
 fn a_link_reconnects_when_the_peer_returns() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         let at = two.endpoint.local_addr();
@@ -375,7 +389,8 @@ fn a_link_reconnects_when_the_peer_returns() {
 fn an_overload_report_is_valid_until_it_expires() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         assert!(two.links.busy().is_empty());
@@ -389,7 +404,8 @@ fn an_overload_report_is_valid_until_it_expires() {
 fn a_core_with_a_new_address_initiates_its_links() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         two.add_peer(&one);
         joined(&core, &one, &two).await;
         assert_eq!(one.nodes.address(two.place), host_and_port(&two), "it said where it is");
@@ -401,7 +417,8 @@ fn a_core_with_a_new_address_initiates_its_links() {
 fn an_unknown_cores_address_is_looked_up() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, fresh) = (start(&core, &authority, 1), start(&core, &authority, 3));
+        let one = start(&core, &authority, 1);
+        let fresh = start(&core, &authority, 3);
         let holder = start(&core, &authority, HOLDER.node.0);
         one.add_peer(&holder);
         holder.add_peer(&fresh);
@@ -414,7 +431,8 @@ fn an_unknown_cores_address_is_looked_up() {
 fn cores_of_one_node_connect_regardless_of_dns() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, other) = (start(&core, &authority, 1), start(&core, &authority, 1));
+        let one = start(&core, &authority, 1);
+        let other = start(&core, &authority, 1);
         let host = "nowhere.invalid".to_owned();
         one.nodes.learn(NodeAddress { host, ..address(1, other.endpoint.local_addr()) });
         one.peers.open(other.place, CONNECT_TIMEOUT).await.unwrap();
@@ -425,7 +443,8 @@ fn cores_of_one_node_connect_regardless_of_dns() {
 fn a_connection_attempt_outlives_callers_that_give_up() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &Authority::new(), 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &Authority::new(), 2);
         one.add_peer(&two);
         {
             let call = std::pin::pin!(one.peers.repeat_hello(two.place));
@@ -440,7 +459,8 @@ fn a_connection_attempt_outlives_callers_that_give_up() {
 fn a_connection_error_is_kept_until_a_connection_succeeds() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         let untrusted = start(&core, &Authority::new(), 2);
         let version = evenkeel_wire::PROTOCOL_VERSION;
         let hello =
@@ -489,7 +509,8 @@ fn a_peer_without_its_claimed_nodes_certificate_is_rejected() {
 fn joins_with_a_wrong_target_or_log_version_are_rejected() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.add_peer(&two);
         let lane = one.peers.open(two.place, CONNECT_TIMEOUT).await.unwrap();
         let join = |wanted: u32, lowest, written| Join {
@@ -499,7 +520,9 @@ fn joins_with_a_wrong_target_or_log_version_are_rejected() {
             log_version_min: lowest,
             log_version: written,
         };
-        let (earliest, latest, next) = (LOG_VERSION_MIN, LOG_VERSION, LOG_VERSION + 1);
+        let earliest = LOG_VERSION_MIN;
+        let latest = LOG_VERSION;
+        let next = LOG_VERSION + 1;
         let cases = [
             (join(5, latest, latest), "this is shard 0 of node 2, not shard 0 of node 5".to_owned()),
             (join(2, next, next), format!("node 1 of versions {next} to {next}; upgrade node 2")),
@@ -537,7 +560,8 @@ fn a_join_response_names_a_supported_version() {
 fn peers_learn_of_a_log_version_upgrade() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         let action = || (one.send(&two, support()), two.send(&one, support())).0;
@@ -567,7 +591,8 @@ fn lossy_path(server: SocketAddr, broken: SocketAddr) -> SocketAddr {
     let address = socket.local_addr().unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     std::thread::spawn(move || {
-        let (mut buffer, mut client) = (vec![0; 65_536], broken);
+        let mut buffer = vec![0; 65_536];
+        let mut client = broken;
         while let Ok((bytes, from)) = socket.recv_from(&mut buffer) {
             if from != broken {
                 client = if from == server { client } else { from };
@@ -582,7 +607,8 @@ fn lossy_path(server: SocketAddr, broken: SocketAddr) -> SocketAddr {
 fn a_link_whose_pair_of_ports_loses_everything_moves_to_a_fresh_port() {
     on_a_core(|core| async move {
         let authority = Authority::new();
-        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        let one = start(&core, &authority, 1);
+        let two = start(&core, &authority, 2);
         one.nodes.learn(address(2, lossy_path(two.endpoint.local_addr(), one.endpoint.local_addr())));
         repeat(&core, || one.send(&two, support()), || one.links.up_count() > 0).await;
         let [(_, connection)] = &two.links.connections()[..] else { panic!("there is one link") };
@@ -599,7 +625,8 @@ fn a_peer_that_was_only_down_is_reached_from_the_usual_port() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let silent = std::net::UdpSocket::bind(any_port()).unwrap();
-        let (one, at) = (start(&core, &authority, 1), silent.local_addr().unwrap());
+        let one = start(&core, &authority, 1);
+        let at = silent.local_addr().unwrap();
         one.nodes.learn(address(2, at));
         assert!(one.peers.open(place(2), Duration::from_millis(10)).await.is_err());
         drop(silent);

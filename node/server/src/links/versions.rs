@@ -15,7 +15,8 @@ impl Links {
             return;
         }
         let links: Vec<_> = self.links.borrow().values().cloned().collect();
-        let (this, runtime) = (self.this.clone(), self.core.runtime());
+        let this = self.this.clone();
+        let runtime = self.core.runtime();
         runtime.spawn(async move {
             for link in links {
                 if this.upgrade().is_none_or(|links| links.closed.get()) {
@@ -44,7 +45,8 @@ impl Links {
     }
 
     fn common_version(&self, other: NodeId, lowest: u16, written: u16) -> Result<u16, String> {
-        let (own, present) = (self.own.node, self.log_version.get());
+        let own = self.own.node;
+        let present = self.log_version.get();
         common_version(lowest, written, present).ok_or_else(|| {
             if written < LOG_VERSION_MIN {
                 return format!(

@@ -62,7 +62,8 @@ pub async fn run(core: Core, plan: Plan, ready: impl FnOnce()) -> Result<(), Sha
     let cluster = plan.config.cluster_id().expect("checked before the start");
     let nodes = Rc::new(Nodes::new(plan.config.addresses(), Vec::new()));
     // No node has this id.
-    let (own, incarnation) = (NodeId::default(), plan.incarnation);
+    let own = NodeId::default();
+    let incarnation = plan.incarnation;
     let peers =
         Peers::new(core.clone(), endpoint.clone(), cluster, own, incarnation, nodes.clone(), Arc::default());
     let peers = Rc::new(peers);
@@ -104,10 +105,12 @@ async fn report(core: &Core, server: &Server, plan: &Plan, endpoint: &Endpoint, 
     let labels = [Label::new("server", endpoint.local_addr().to_string())];
     report_stalls(core, THRESHOLD_DEFAULT, &labels);
     let reporter = MapReporter::new(&labels);
-    let (latency, stalls) = (HistogramHandle::new(LOOKUPS, &labels), StallReporter::new(core, &labels));
+    let latency = HistogramHandle::new(LOOKUPS, &labels);
+    let stalls = StallReporter::new(core, &labels);
     let connections = CLIENT_CONNECTIONS.register_gauge(labels.to_vec());
     CLIENT_CONNECTIONS_MAX.register_gauge(labels.to_vec()).set(endpoint.statistics().client_connections_max);
-    let (mut ready, mut reminded) = (Some(ready), core.now());
+    let mut ready = Some(ready);
+    let mut reminded = core.now();
     loop {
         plan.pulse.beat(0, Instant::now());
         reporter.report(Some(&server.map_updater), true, server.look_ups.get());

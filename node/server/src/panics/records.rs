@@ -102,7 +102,8 @@ impl Record {
             Some(kind) => Some(Kind::from_number(kind.parse().ok()?)?),
             None => None,
         };
-        let (count, last_seconds) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        let count = fields.next()?.parse().ok()?;
+        let last_seconds = fields.next()?.parse().ok()?;
         let decision = fields.next()?;
         let rebuild = decision == "rebuild";
         let released_seconds = decision.strip_prefix("released=").and_then(|seconds| seconds.parse().ok());
@@ -161,7 +162,8 @@ impl NodeRecords {
         let quarantined = self.repeated().chain(self.records.iter().filter(|record| record.is_quarantined()));
         let operation = |record: &Record| {
             let (table, kind) = record.table.zip(record.operation)?;
-            let (partition, location) = (record.partition, record.location.clone());
+            let partition = record.partition;
+            let location = record.location.clone();
             Some(((table, kind as u16), QuarantinedOperation { table, kind, partition, location }))
         };
         quarantined.filter_map(operation).collect::<SortedMap<_, _>>().into_values().collect()
@@ -200,7 +202,8 @@ impl NodeRecords {
     /// The records through which a partition is quarantined, or has quarantined an operation. If it has to do with work
     /// that is held back, all records of that location.
     fn causes(&self, id: PartitionId) -> Vec<Record> {
-        let (tables, operations) = (self.tables(), self.operations());
+        let tables = self.tables();
+        let operations = self.operations();
         let is_cause = |record: &&Record| match record.operation {
             Some(kind) => operations.iter().any(|one| (Some(one.table), one.kind) == (record.table, kind)),
             None => record.is_quarantined() || record.table.is_some_and(|table| tables.contains_key(&table)),
@@ -312,7 +315,9 @@ mod tests {
 
         fn panic_at(&self, location: &str, id: u64, work: WorkKind, last_seconds: u64) {
             let operation = if let WorkKind::Request(kind) = work { Some(kind) } else { None };
-            let (partition, table, location) = (PartitionId(id), Some(TableId(id / 10)), location.to_owned());
+            let partition = PartitionId(id);
+            let table = Some(TableId(id / 10));
+            let location = location.to_owned();
             let record = Record { partition, table, operation, last_seconds, location, ..Record::default() };
             add(&self.shards()[id as usize % 2], &record, Some(work)).unwrap();
         }

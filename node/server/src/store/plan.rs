@@ -50,7 +50,8 @@ pub struct Drive {
 
 impl Drive {
     fn read(path: &Path) -> Result<Drive, StoreError> {
-        let (label, shards) = (Label::read(path)?, shards_in(path)?);
+        let label = Label::read(path)?;
+        let shards = shards_in(path)?;
         if label.is_none() && !shards.is_empty() {
             return Err(StoreError::Unnamed { data: path.to_owned() });
         }
@@ -152,7 +153,8 @@ impl Plan {
     fn check_absent_drives(&self) -> Result<(), StoreError> {
         let unconfirmed = self.drives.iter().find(|drive| !self.current.has(drive.id) && !drive.is_replaced);
         for absent in self.current.drives.iter().filter(|entry| self.drive(entry.id).is_none()) {
-            let (was, shards) = (PathBuf::from(&absent.path), self.current.shards_on(absent.id));
+            let was = PathBuf::from(&absent.path);
+            let shards = self.current.shards_on(absent.id);
             let label = Label::read(&was).ok().flatten();
             let is_mounted = label.is_some_and(|label| (label.store, label.drive) == (self.store, absent.id));
             if is_mounted && shards.iter().any(|&shard| shard_directory(&was, shard).exists()) {

@@ -226,7 +226,8 @@ fn the_keyring_survives_the_loss_of_a_drive_and_a_key_error_changes_nothing() {
     let machine = Machine::new("p", 2);
     ["right", "wrong"].into_iter().for_each(|name| drop(RootKey::create_file(&machine.path(name)).unwrap()));
     let start = |drives: &str, key: Option<&str>| {
-        let (paths, root) = (machine.paths(drives), key.map(|name| RootKey::file(machine.path(name))));
+        let paths = machine.paths(drives);
+        let root = key.map(|name| RootKey::file(machine.path(name)));
         let (_, keyring) = super::open(&Desired { root, ..wanted(&paths, 2) })?;
         Ok::<_, StoreError>(*keyring.unwrap().keys().next().unwrap().1)
     };

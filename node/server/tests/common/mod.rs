@@ -84,8 +84,9 @@ impl Cluster {
     /// The endpoint of a mock node on a free port.
     pub fn node_endpoint(&self) -> EndpointConfig {
         let (certificate, key) = self.sign(&[SERVER_NAME]);
-        let (authority, certificate, key) =
-            (self.authority.as_bytes(), certificate.as_bytes(), key.as_bytes());
+        let authority = self.authority.as_bytes();
+        let certificate = certificate.as_bytes();
+        let key = key.as_bytes();
         EndpointConfig {
             addr: (Ipv4Addr::LOCALHOST, 0).into(),
             server_tls: Some(evenkeel_quic::server_tls(authority, certificate, key).unwrap()),
@@ -205,7 +206,8 @@ impl TestClient {
     pub async fn open(&self, port: u16, name: &str) -> (Lane, Frame) {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let lane = self.endpoint.connect(address, name).await.unwrap().open_lane().unwrap();
-        let (version_min, version_max) = (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION);
+        let version_min = PROTOCOL_VERSION_MIN;
+        let version_max = PROTOCOL_VERSION;
         let hello = Hello { cluster: None, version_min, version_max, incarnation: 1 };
         let welcome = self.call(&lane, &hello).await;
         assert!(decode::<Welcome>(&welcome).is_ok(), "kind {:#x}", welcome.header.kind);

@@ -64,7 +64,8 @@ impl KnownTable {
 impl Snapshot {
     /// The snapshot of a map. An unreadable user or table is left out, and so denied.
     pub(super) async fn updated(&self, map: &Map, runtime: &impl Runtime) -> Snapshot {
-        let (mut next, mut settings) = (Snapshot::default(), Vec::new());
+        let mut next = Snapshot::default();
+        let mut settings = Vec::new();
         for (_, row) in map.rows(&tables_prefix()) {
             let hash = xxh3_128(row);
             if let Some(table) = self.decoded.get(&hash).cloned().or_else(|| KnownTable::decode(row)) {

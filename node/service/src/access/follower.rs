@@ -38,7 +38,8 @@ struct Follower<'a, D: Disk, R: Runtime> {
 
 /// Updates the directory for as long as it is polled.
 pub(crate) async fn follow_directory<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
-    let (runtime, directory) = (&context.runtime, &context.node.directory);
+    let runtime = &context.runtime;
+    let directory = &context.node.directory;
     let confirmed_ns = runtime.now_ns();
     let mut follower =
         Follower { context, map: Map::new(), slot: Slot(1), is_changed: false, leader: None, confirmed_ns };
@@ -82,7 +83,8 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
                 self.context.runtime.sleep(PAUSE).await;
             }
         }
-        let (mut source, mut replicas) = (None, self.context.catalogue());
+        let mut source = None;
+        let mut replicas = self.context.catalogue();
         replicas.sort_indirect_by_key(|&replica| self.context.transport.failure(replica).is_some());
         for replica in replicas {
             if self.compare(replica, latest.unwrap_or(self.slot), false).await.is_some() {
@@ -98,7 +100,8 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
         if context.directory.get().is_some() {
             return;
         }
-        let (nodes, replicas) = (context.identity.nodes.all(), context.catalogue());
+        let nodes = context.identity.nodes.all();
+        let replicas = context.catalogue();
         let peers = nodes.iter().map(|node| ShardAddr { node: node.id, shard: ShardId(0) });
         let peers: Vec<_> =
             peers.filter(|peer| *peer != context.identity.place && !replicas.contains(peer)).collect();

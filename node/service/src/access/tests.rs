@@ -16,7 +16,9 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 #[test]
 fn allowing_an_item_request_allocates_nothing() {
-    let (runtime, mut map, directory) = (TestRuntime::new(1), Map::new(), Directory::default());
+    let runtime = TestRuntime::new(1);
+    let mut map = Map::new();
+    let directory = Directory::default();
     let cache = DirectoryCache::new(&directory);
     assert!(cache.get().is_none());
     let rights = Permissions::parse(["read:ord*", "write:orders"]).unwrap();
@@ -26,12 +28,15 @@ fn allowing_an_item_request_allocates_nothing() {
         .unwrap();
     let snapshot = runtime.block_on(&MemoryDisk::automatic(), Snapshot::default().updated(&map, &runtime));
     directory.latest.send_replace(Some(Arc::new(snapshot)));
-    let (partition, generation, key) = (WHOLE, GENERATION, b"key");
+    let partition = WHOLE;
+    let generation = GENERATION;
+    let key = b"key";
     let get = encode(&Get { partition, generation, consistent: true, key }, 0, 0);
     let put =
         encode(&Put { partition, generation, options: WriteOptions::default(), key, item: b"item" }, 0, 0);
     for (kind, request) in [(Kind::Get, get), (Kind::Put, put)] {
-        let (request, before) = (frame::open(request).unwrap(), allocations());
+        let request = frame::open(request).unwrap();
+        let before = allocations();
         User::find(&cache.get().unwrap(), "ann").unwrap().check(kind, &request, &|_, _| Some(TABLE)).unwrap();
         assert_eq!(allocations(), before, "{kind:?}");
     }

@@ -293,7 +293,8 @@ impl<'a> User<'a> {
 
     /// One message combines several of DynamoDB's actions.
     fn update_table(&self, change: &ArchivedUpdateTable, has_settings: bool, has_ttl: bool) -> Decision {
-        let (tags, untags) = (!change.tags_set.is_empty(), !change.tags_removed.is_empty());
+        let tags = !change.tags_set.is_empty();
+        let untags = !change.tags_removed.is_empty();
         let updates = has_settings || change.billing.is_some() || change.deletion_protection.is_some();
         let actions = [
             ("UpdateTable", updates || !(tags || untags || has_ttl)),

@@ -52,7 +52,8 @@ impl Attachment {
         persist: impl Fn() -> Result<(), String> + Send + Sync + 'static,
     ) -> Attachment {
         let failure = Mutex::new((!is_attached).then(|| UNATTACHED.to_owned()));
-        let (is_on, persist) = ((!is_on_demand || is_attached).into(), Box::new(persist));
+        let is_on = (!is_on_demand || is_attached).into();
+        let persist = Box::new(persist);
         Attachment { cluster, is_on_demand, persist, is_on, failure, may_create: Notify::new() }
     }
 

@@ -29,7 +29,8 @@ const NAMED_MAX: usize = 10;
 /// Has every write so far of every present or former local replica archived, and logs an error if that fails.
 pub async fn flush_archive<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
     let Ok(archiver) = context.archive.archiver() else { return };
-    let (time, partitions) = (Timestamp(context.shard.wall_ns()), context.shard.partitions());
+    let time = Timestamp(context.shard.wall_ns());
+    let partitions = context.shard.partitions();
     let left: RefCell<BTreeSet<u64>> =
         RefCell::new(partitions.iter().map(|one| one.row().id.0).collect_by_insert());
     let flushes = partitions.iter().map(|partition| async {
@@ -84,7 +85,8 @@ async fn flush_partition<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     time: Timestamp,
 ) -> bool {
-    let (row, own) = (partition.row(), context.identity.place.node);
+    let row = partition.row();
+    let own = context.identity.place.node;
     let request = ArchiveUpTo { partition: row.id, generation: row.generation, time };
     let is_here = || context.shard.serving(row.id, row.generation).is_some() && !partition.is_removed();
     let has_quorum = || {

@@ -54,7 +54,8 @@ pub async fn run<D: Disk, R: Runtime>(context: &ShardContext<D, R>, upload_inter
 }
 
 async fn is_chosen<D: Disk, R: Runtime>(context: &ShardContext<D, R>) -> bool {
-    let (own, members) = (context.identity.place, context.catalogue());
+    let own = context.identity.place;
+    let members = context.catalogue();
     if !members.contains(&own) {
         return false;
     }
@@ -71,7 +72,9 @@ fn choose(states: &[(ShardAddr, ArchiveState)]) -> Option<ShardAddr> {
 
 /// The recovery windows of all tables, from the catalogue's leader. `None` unless all were read.
 async fn read_windows<D: Disk, R: Runtime>(context: &ShardContext<D, R>, now_ms: u64) -> Option<Vec<Window>> {
-    let (mut lower, mut leader, mut windows) = (recoveries_prefix(), None, Vec::new());
+    let mut lower = recoveries_prefix();
+    let mut leader = None;
+    let mut windows = Vec::new();
     let upper = key::successor(&lower);
     loop {
         let range = Range {

@@ -55,7 +55,8 @@ pub(super) fn item_access(frame: &Frame) -> Option<ItemAccess> {
         ($message:ident $(.$field:ident)?, $is_write:expr, $action:expr) => {{
             let request = decode::<wire::$message>(frame).ok()?;
             $(let request = &request.$field;)?
-            let (partition, generation) = ((&request.partition).into(), (&request.generation).into());
+            let partition = (&request.partition).into();
+            let generation = (&request.generation).into();
             let access = |action| ItemAccess { action, is_write: $is_write, partition, generation };
             Some(request).map($action).map(access)
         }};

@@ -58,7 +58,8 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
     }
 
     pub(crate) async fn append_audit(self: &Rc<Self>, session: &Session, frame: &Frame) -> Response {
-        let (lines, control) = (&decode::<AppendAudit>(frame)?.events, self.control.get()?);
+        let lines = &decode::<AppendAudit>(frame)?.events;
+        let control = self.control.get()?;
         if lines.len() > BATCH_EVENTS_MAX
             || lines.iter().map(|line| line.len()).sum::<usize>() > BATCH_BYTES_MAX
         {
@@ -70,7 +71,8 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
         if self.context.shard.is_disk_full() {
             return Err(invalid("the disk of the catalogue's leader is full"));
         }
-        let (mut events, reporter) = (Vec::new(), reporter(session));
+        let mut events = Vec::new();
+        let reporter = reporter(session);
         for line in lines.iter() {
             let mut event = Event { reported_by: Some(reporter.clone()), ..decode_event(line)? };
             // A command reports only its own actions.
@@ -103,7 +105,8 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
         let is_admitted = self.context.archive.store_proxy().is_some()
             || self.quotas.borrow_mut().admit(now_ms, event, bytes);
         if !is_admitted && !is_report_due {
-            let (auditor, runtime) = (Rc::downgrade(self), self.context.runtime.clone());
+            let auditor = Rc::downgrade(self);
+            let runtime = self.context.runtime.clone();
             self.context.runtime.spawn(async move {
                 runtime.sleep(DROP_REPORT_INTERVAL).await;
                 auditor.upgrade().iter().for_each(|auditor| auditor.report_drops());
@@ -118,11 +121,12 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
     }
 
     pub(crate) async fn read_audit(&self, frame: &Frame) -> Response {
-        let (request, control) = (decode::<ReadAudit>(frame)?, self.control.get()?);
+        let request = decode::<ReadAudit>(frame)?;
+        let control = self.control.get()?;
         let trail =
             *Trail::ALL.get(usize::from(request.trail)).ok_or_else(|| invalid("unknown audit trail"))?;
-        let (folder, store) =
-            (trail.folder(self.context.identity.cluster), self.context.archive.store_proxy());
+        let folder = trail.folder(self.context.identity.cluster);
+        let store = self.context.archive.store_proxy();
         let failed =
             |error: ObjectError| invalid(format!("cannot read the audit log in the archive: {error}"));
         let text = |text| AuditPage { text, ..AuditPage::default() };

@@ -138,7 +138,8 @@ impl Applicant {
                     check_cluster(self.cluster, cluster)?;
                 }
                 let (initial_members, nodes, registered, catalogue) = Default::default();
-                let (own, is_formed) = (self.own.clone(), self.has_seen_member.get());
+                let own = self.own.clone();
+                let is_formed = self.has_seen_member.get();
                 Ok(reply(
                     &frame.header,
                     &Membership { own, is_formed, initial_members, nodes, registered, catalogue },

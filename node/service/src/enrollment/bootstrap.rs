@@ -129,7 +129,8 @@ mod tests {
     fn several_nodes_in_too_few_zones_need_consent() {
         let members = |node_count, zones: &str, accepts_single_replica| {
             let node = |(port_base, zone): (u16, char)| {
-                let (zone, host) = (zone.to_string(), String::new());
+                let zone = zone.to_string();
+                let host = String::new();
                 let address = NodeAddress { id: NodeId(0), zone, host, port_base, shards: 1 };
                 let node = NamedNode { name: format!("db{port_base}"), nonce: 1, address };
                 (SocketAddr::from(([127, 0, 0, 1], port_base)), node)

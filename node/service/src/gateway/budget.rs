@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_full_budget_affects_only_its_region_and_class() {
-        let (budget, control) = (Budget::default(), Call::ping("eu"));
+        let budget = Budget::default();
+        let control = Call::ping("eu");
         let bulk = Call { class: TrafficClass::Bulk, ..control.clone() };
         let reserve = |region, call| budget.reserve(region, call, RegionBuffers::MIN);
         let mut held: Vec<_> = (0..10_000).map_while(|_| reserve("eu", &bulk).ok()).collect();

@@ -48,7 +48,8 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
         request: Bytes,
     ) -> Result<Frame, RegionError> {
         check_size(&request)?;
-        let (table, timeout) = (Some(table.to_owned()), timeout.min(CALL_TIMEOUT_MAX));
+        let table = Some(table.to_owned());
+        let timeout = timeout.min(CALL_TIMEOUT_MAX);
         let call = Call { region: region.to_owned(), table, class, timeout, request };
         frame::open_exact(self.call_within(call, timeout).await?).map_err(|error| {
             RegionError::Unreachable(format!("malformed response from region {region}: {error}"))
@@ -81,7 +82,8 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
     }
 
     fn start_local(self: &Rc<Self>, call: Call, gateways: Vec<ShardAddr>) -> oneshot::Receiver<CallResult> {
-        let (gateway, (sender, receiver)) = (Rc::clone(self), oneshot::channel());
+        let gateway = Rc::clone(self);
+        let (sender, receiver) = oneshot::channel();
         self.spawn_gateway_task(async move {
             let attempt = |shard| gateway.call_through(shard, &call);
             gateway.local.try_each(&gateway.context.runtime, &call.region, gateways, attempt, sender).await;

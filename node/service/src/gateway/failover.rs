@@ -54,8 +54,8 @@ impl<G: Clone + Ord> Failover<G> {
         let mut first_error = None;
         for gateway in gateways {
             let Attempt { result, is_isolated } = attempt(gateway.clone()).await;
-            let (is_unreachable, now_ns) =
-                (matches!(result, Err(RegionError::Unreachable(_))), runtime.now_ns());
+            let is_unreachable = matches!(result, Err(RegionError::Unreachable(_)));
+            let now_ns = runtime.now_ns();
             let mut regions = self.0.borrow_mut();
             if is_unreachable || is_isolated {
                 let failure = Failure { is_unreachable, failed_ns: now_ns, probed_ns: now_ns };
@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn a_failed_gateway_goes_last_until_a_probe_succeeds() {
-        let (runtime, failover) = (TestRuntime::new(1), Failover::<u8>::default());
+        let runtime = TestRuntime::new(1);
+        let failover = Failover::<u8>::default();
         let call = |gateways: &[u8], dead: u8, isolated: u8| {
             let attempt = |gateway: u8| async move {
                 if gateway == dead {

@@ -20,7 +20,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 impl<D: Disk, R: Runtime> Gateway<D, R> {
     /// Starts a request from a region that the transport has authenticated. Responds once, unless the shard stops.
     pub fn serve_region(self: &Rc<Self>, region: &str, frame: Frame, respond: impl FnOnce(Bytes) + 'static) {
-        let (gateway, region) = (Rc::clone(self), region.to_owned());
+        let gateway = Rc::clone(self);
+        let region = region.to_owned();
         self.spawn_gateway_task(async move {
             let request_id = frame.header.request_id;
             let result = gateway.receive_from_region(region, frame).await;
@@ -34,7 +35,8 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
     async fn receive_from_region(self: &Rc<Self>, region: String, envelope: Frame) -> CallResult {
         let request =
             decode::<RegionRequest>(&envelope).map_err(|error| RegionError::Denied(error.to_string()))?;
-        let (from, to) = (ClusterId(request.from.0.into()), ClusterId(request.to.0.into()));
+        let from = ClusterId(request.from.0.into());
+        let to = ClusterId(request.to.0.into());
         let call = Call::read(&request.call, &envelope);
         drop(envelope);
         check_size(&call.request)?;
@@ -49,7 +51,8 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
             return Err(RegionError::Denied(REGION_REMOVED.to_owned()));
         }
         let pairings = pairings?;
-        let (peer, own) = (&pairings.peers[&region], pairings.name().unwrap_or_default());
+        let peer = &pairings.peers[&region];
+        let own = pairings.name().unwrap_or_default();
         if from != peer.cluster {
             return Err(outdated(own, &region));
         }

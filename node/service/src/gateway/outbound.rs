@@ -25,7 +25,8 @@ const _: () = assert!(2 * POLL_TIMEOUT.as_millis() <= PEER_CALL_TIMEOUT.as_milli
 impl<D: Disk, R: Runtime> Gateway<D, R> {
     pub(crate) async fn begin_region_call(self: &Rc<Self>, frame: &Frame) -> Response {
         let call = Call::read(decode::<CallRegion>(frame)?, frame);
-        let (gateway, (sender, result)) = (Rc::clone(self), oneshot::channel());
+        let gateway = Rc::clone(self);
+        let (sender, result) = oneshot::channel();
         self.spawn_gateway_task(async move { drop(sender.send(gateway.send_to_region(call).await)) });
         Ok(self.await_region_call(frame, result).await)
     }
@@ -45,7 +46,8 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
             let result = result.unwrap_or_else(|_| Err(self.gateway_error("is shutting down")));
             return self.region_response(frame.header.request_id, &result);
         }
-        let (pending, gateway) = (&self.pending, Rc::clone(self));
+        let pending = &self.pending;
+        let gateway = Rc::clone(self);
         // A ticket from before a restart must not match.
         let ticket =
             self.context.node.incarnation.wrapping_add(pending.issued.replace(pending.issued.get() + 1));
@@ -95,9 +97,11 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
     ) -> Result<PendingResult, RegionError> {
         let reservation =
             self.outbound.reserve(&call.region, &call, self.context.node.settings.region_buffers())?;
-        let (gateway, (sender, result)) = (Rc::clone(self), oneshot::channel());
+        let gateway = Rc::clone(self);
+        let (sender, result) = oneshot::channel();
         self.spawn_gateway_task(async move {
-            let (gateway, call) = (&gateway, &call);
+            let gateway = &gateway;
+            let call = &call;
             let attempt = |address: String| async move {
                 gateway
                     .send_to_gateway(&address, call)

@@ -53,7 +53,8 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
         region: &str,
         table: Option<&str>,
     ) -> Result<(), RegionError> {
-        let (cluster, probed_ns) = (pairings.peers[region].cluster, self.context.runtime.now_ns());
+        let cluster = pairings.peers[region].cluster;
+        let probed_ns = self.context.runtime.now_ns();
         let known = self.releases.0.borrow().get(&cluster).cloned();
         let table = match (known, table) {
             (Some(Release::Supported), _) | (None, None) => return Ok(()),

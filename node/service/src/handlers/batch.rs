@@ -13,7 +13,9 @@ use evenkeel_wire::{BODY_BYTES_MAX, Cause, Frame, Kind, decode, frame};
 impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn request_batch(&self, session: &Session, batch: &Frame) -> Response {
         let invalid = |reason: &str| Rejection::new(Cause::Invalid, format!("request batch: {reason}"));
-        let (mut frames, mut bytes, mut map_sent) = (Vec::new(), 0, None);
+        let mut frames = Vec::new();
+        let mut bytes = 0;
+        let mut map_sent = None;
         for request in decode::<RequestBatch>(batch)?.frames.iter() {
             let request = frame::open_exact(Bytes::copy_from_slice(request))
                 .map_err(|error| invalid(&error.to_string()))?;

@@ -22,8 +22,9 @@ pub(super) async fn apply_changes<D: Disk, R: Runtime>(
     frame: &Frame,
 ) -> Response {
     let batch = decode::<TakeChanges>(frame)?;
-    let (context, id, generation) =
-        (&admission.context, (&batch.partition).into(), (&batch.generation).into());
+    let context = &admission.context;
+    let id = (&batch.partition).into();
+    let generation = (&batch.generation).into();
     // The sender skips all rows up to the cursor in the response, so a child must not answer for its sibling.
     let owner = context.feed_partition(id, generation, BATCH_FORWARDED)?;
     let take = async |owner: &Partition<D, R>| handlers::apply_changes(owner, batch).await;
@@ -60,8 +61,8 @@ pub(super) async fn list_stream_shards<D: Disk, R: Runtime>(
     let request = decode::<ListStreamShards>(frame)?;
     let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
     let (shards, end) = partition.changelog().stream_shards(request.stream.into()).await?;
-    let (lower, shards) =
-        (partition.row().lower.clone(), shards.into_iter().map(commands::shard_state).collect());
+    let lower = partition.row().lower.clone();
+    let shards = shards.into_iter().map(commands::shard_state).collect();
     Ok(reply(&frame.header, &FeedState { lower, end, shards, ..FeedState::default() }))
 }
 

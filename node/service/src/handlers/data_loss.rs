@@ -71,7 +71,9 @@ async fn check_others_lost<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     last: &Partition<D, R>,
 ) -> Result<(), Rejection> {
-    let (id, own, members) = (last.row().id, context.identity.place, last.redirect().members);
+    let id = last.row().id;
+    let own = context.identity.place;
+    let members = last.redirect().members;
     for member in members.descriptors().filter(|member| member.place != own) {
         check_lost(context, last.row(), member).await?;
     }
@@ -95,7 +97,8 @@ async fn check_lost<D: Disk, R: Runtime>(
     row: &PartitionRow,
     member: ReplicaDescriptor,
 ) -> Result<(), Rejection> {
-    let (id, node) = (row.id, member.place.node);
+    let id = row.id;
+    let node = member.place.node;
     if context.identity.nodes.is_gone(node) {
         return Ok(());
     }

@@ -11,7 +11,8 @@ pub(super) async fn encryption_state<D: Disk, R: Runtime>(
     host: &ControlHost<D, R>,
     frame: &Frame,
 ) -> Response {
-    let (mut state, keys) = (EncryptionState::default(), host.context.node.keys.as_ref());
+    let mut state = EncryptionState::default();
+    let keys = host.context.node.keys.as_ref();
     if decode::<AskEncryption>(frame)?.is_cluster_wide {
         state.members = host.get()?.node_encryption().await?;
         if let Some(keys) = keys {

@@ -76,7 +76,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         frame: &Frame,
         began_ns: u64,
     ) -> Option<Served> {
-        let (request, session) = (WriteRequest::decode(frame).ok()?, channel.session());
+        let request = WriteRequest::decode(frame).ok()?;
+        let session = channel.session();
         // Retries are rare, and have their own admission rule.
         let options = request.options().ok().filter(|options| options.attempt != AttemptKind::Retry)?;
         if [options.return_old, options.return_new].contains(&ReturnContent::Item)
@@ -96,7 +97,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             match self.admission.try_admit(session, &owner, AccessKind::Write, request.units_min())? {
                 Ok(charge) => match ready.propose() {
                     Ok(write) => {
-                        let (channel, sizes) = (Rc::clone(channel), SizesWanted::new(&options));
+                        let channel = Rc::clone(channel);
+                        let sizes = SizesWanted::new(&options);
                         let record = WriteRecord { channel, header: frame.header, began_ns, charge, sizes };
                         self.pending_writes.push(&owner, write, record);
                         Served::Proposed

@@ -112,9 +112,11 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     pub(super) async fn write(&self, session: &Session, frame: &Frame, permit: &Permit) -> Response {
         self.context.shard.take_turn_for_program(program_bytes(frame)).await;
         let request = WriteRequest::decode(frame)?;
-        let (target, change) = (&request.target, request.change);
+        let target = &request.target;
+        let change = request.change;
         self.context.counts.count_access(target.id);
-        let (owner, options) = (self.context.owner(target)?, request.options()?);
+        let owner = self.context.owner(target)?;
+        let options = request.options()?;
         let arrived_ns = permit.arrived_ns().unwrap_or_else(|| self.context.runtime.now_ns());
         let mut ticket = self.ticket(session, &request, arrived_ns);
         // No shortage delays the outcome of an earlier attempt.

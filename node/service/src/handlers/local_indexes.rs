@@ -14,7 +14,9 @@ use evenkeel_wire::{Frame, decode};
 impl<D: Disk, R: Runtime> Items<D, R> {
     pub(super) async fn range_of_index(&self, session: &Session, frame: &Frame, permit: &Permit) -> Response {
         let query = decode::<RangeOfIndex>(frame)?;
-        let (index, whole, strong) = (query.index, query.whole, query.range.consistent);
+        let index = query.index;
+        let whole = query.whole;
+        let strong = query.range.consistent;
         let read = async |owner: &Partition<D, R>, request: RangeRequest<'_>| {
             owner.range_of_index(index, whole, request, strong).await
         };

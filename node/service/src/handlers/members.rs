@@ -94,7 +94,8 @@ pub(super) async fn take_back<D: Disk, R: Runtime>(
     let request = decode::<TakeBack>(frame)?;
     let at = ShardAddr::from(&request.at);
     only_from(session, at.node)?;
-    let (partition, generation) = ((&request.partition).into(), (&request.generation).into());
+    let partition = (&request.partition).into();
+    let generation = (&request.generation).into();
     // The sender drops its replica if this succeeds, so the membership must be current.
     if let Ok(leader) = host.context.leader(partition, generation) {
         leader.confirm_lease().await?;

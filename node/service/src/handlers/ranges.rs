@@ -50,9 +50,10 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         read: impl AsyncFn(&Partition<D, R>, RangeRequest<'_>) -> Result<Page, ReadError>,
     ) -> Response {
         self.context.shard.take_turn_for_program(frame.body.len()).await;
-        let (id, generation) = ((&range.partition).into(), (&range.generation).into());
-        let (header, selection) =
-            (&frame.header, SelectionView::check(range.hint(frame)).map_err(bad_program)?);
+        let id = (&range.partition).into();
+        let generation = (&range.generation).into();
+        let header = &frame.header;
+        let selection = SelectionView::check(range.hint(frame)).map_err(bad_program)?;
         self.context.counts.count_access(id);
         let request = range_request(range)?;
         let mut next = owners(&self.context, id, generation, &request)?;
@@ -105,7 +106,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         mut next: Vec<Rc<Partition<D, R>>>,
         read: &impl AsyncFn(&Partition<D, R>, RangeRequest<'_>) -> Result<Page, ReadError>,
     ) -> Result<Page, Rejection> {
-        let (id, generation) = ((&range.partition).into(), (&range.generation).into());
+        let id = (&range.partition).into();
+        let generation = (&range.generation).into();
         let max_wait = || if range.consistent { leader_timeout(header) } else { Duration::ZERO };
         let mut span = Span { request, page: None };
         while let Some(owner) = next.pop() {

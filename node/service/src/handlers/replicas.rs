@@ -31,7 +31,8 @@ pub(crate) async fn partition_state<D: Disk, R: Runtime>(
 ) -> Response {
     let request = decode::<PartitionState>(frame)?;
     let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
-    let (state, counts) = (partition.confirmed_report().await, partition.counts());
+    let state = partition.confirmed_report().await;
+    let counts = partition.counts();
     let hashed = state.point.and_then(|point| Some((point.slot, point.content_hash?)));
     let (marked, content_hash) = hashed.unwrap_or_default();
     let answer = ReplicaState {

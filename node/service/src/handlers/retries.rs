@@ -64,7 +64,8 @@ async fn earlier_outcome<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     request: &WriteRequest<'_>,
 ) -> Result<Option<Outcome>, Rejection> {
-    let (target, options) = (&request.target, request.options()?);
+    let target = &request.target;
+    let options = request.options()?;
     if !options.attempt.may_be_retry() {
         return Ok(None);
     }

@@ -13,11 +13,13 @@ pub(super) fn read_revocations<D: Disk, R: Runtime>(
     frame: &Frame,
 ) -> Response {
     let request = decode::<ReadRevocations>(frame)?;
-    let (trust, now_ms) = (&context.node.trust, context.runtime.wall_ns() / 1_000_000);
+    let trust = &context.node.trust;
+    let now_ms = context.runtime.wall_ns() / 1_000_000;
     let is_server = session.principal.is_router || session.principal.is_metadata;
     context.node.reports.record(request.process.into(), is_server, &request.report, now_ms);
     // In this order, a concurrent revocation cannot be missing from a list that claims to have it.
-    let (age_s, digest) = (trust.age_s(now_ms / 1000), trust.digest());
+    let age_s = trust.age_s(now_ms / 1000);
+    let digest = trust.digest();
     let keys = if request.digest == digest { Vec::new() } else { trust.revoked() };
     Ok(reply(&frame.header, &Revocations { digest, keys: keys.iter().map(|key| key.0).collect(), age_s }))
 }

@@ -38,7 +38,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let request = open_exact(frame.body.slice_ref(&traced.frame))
             .map_err(|error| Rejection::new(Cause::Invalid, error.to_string()))?;
         authorize(&self.context, session, Kind::from_number(request.header.kind), &request).await?;
-        let (began_us, began_ns) = (self.context.runtime.wall_ns() / 1000, self.context.runtime.now_ns());
+        let began_us = self.context.runtime.wall_ns() / 1000;
+        let began_ns = self.context.runtime.now_ns();
         let reads_before = self.context.shard.cache_counts().device_reads;
         let (reply, seen) = match written(&self.context, &request) {
             Some(partition) => {

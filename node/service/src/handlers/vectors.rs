@@ -21,7 +21,8 @@ const TIME_LIMIT: Duration = Duration::from_millis(100);
 
 impl<D: Disk, R: Runtime> Items<D, R> {
     pub(super) async fn search_vectors(&self, session: &Session, frame: &Frame) -> Response {
-        let (context, request) = (&self.context, decode::<SearchVectors>(frame)?);
+        let context = &self.context;
+        let request = decode::<SearchVectors>(frame)?;
         context.shard.take_turn_for_program(frame.body.len()).await;
         let mut target =
             KeyRequest::new(&frame.header, &request.partition, &request.generation, &request.lower);
@@ -72,7 +73,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             key: &hit.key,
             item: hit.item.as_deref(),
         });
-        let (scanned_bytes, resume) = (nearest.scanned_bytes, nearest.resume.as_deref());
+        let scanned_bytes = nearest.scanned_bytes;
+        let resume = nearest.resume.as_deref();
         Ok(reply_to_read(
             &frame.header,
             &Neighbours { rows: rows.collect(), scanned_bytes, resume },

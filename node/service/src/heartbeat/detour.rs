@@ -32,7 +32,8 @@ pub(super) struct Unanswered {
 impl<D: Disk, R: Runtime> Heartbeats<D, R> {
     /// Sends a heartbeat to another shard. If that names a leader which has long been silent, it passes the heartbeat on.
     pub(super) async fn send(&self, to: ShardAddr, report: HealthReport) -> Result<Frame, CallError> {
-        let (transport, now_ns) = (&self.context.transport, self.context.runtime.now_ns());
+        let transport = &self.context.transport;
+        let now_ns = self.context.runtime.now_ns();
         self.unanswered.since_ns.borrow_mut().entry(to).or_insert(now_ns);
         let response = transport.ask(to, &report).await?;
         self.unanswered.since_ns.borrow_mut().remove(&to);
@@ -42,7 +43,9 @@ impl<D: Disk, R: Runtime> Heartbeats<D, R> {
         let Ok(ack) = transport.call(to, &RelayedReport { report }, Kind::HealthReportAck).await else {
             return Ok(response);
         };
-        let (own, leader, relay) = (self.context.identity.place.node, leader.node, to.node);
+        let own = self.context.identity.place.node;
+        let leader = leader.node;
+        let relay = to.node;
         let problem = format!(
             "the link between node {own} and node {leader} is cut, and heartbeats pass through node {relay}"
         );
@@ -60,7 +63,8 @@ impl<D: Disk, R: Runtime> Heartbeats<D, R> {
         if self.unanswered.is_probing.replace(true) {
             return;
         }
-        let (unanswered, transport) = (Rc::clone(&self.unanswered), Rc::clone(&self.context.transport));
+        let unanswered = Rc::clone(&self.unanswered);
+        let transport = Rc::clone(&self.context.transport);
         self.context.runtime.spawn(async move {
             if transport.ask(leader, &AskClock {}).await.is_ok() {
                 unanswered.since_ns.borrow_mut().remove(&leader);

@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn the_timer_runs_while_requests_are_frequent() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let rooms = Arc::new(NodeHeadroom::new(2));
         let watch = LoadMonitor::new(runtime.clone(), rooms.clone(), 0);
         let ask_often = || (0..ROUND_TICKS).for_each(|_| watch.wake());
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn rare_requests_read_the_clock_and_start_no_timer() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
         let rooms = Arc::new(NodeHeadroom::new(2));
         let watch = LoadMonitor::new(runtime.clone(), rooms.clone(), 0);
         for request in 1..=200 {

@@ -73,7 +73,9 @@ impl Meter {
         allocation.inherit(peak);
         let flow = Flow { since_us: now_us, ..Flow::default() };
         let state = RefCell::new(State { allocation, flow, heat: None, analysis: None, tenants: None });
-        let (generation, others, is_awake) = (row.generation, Cell::default(), Cell::default());
+        let generation = row.generation;
+        let others = Cell::default();
+        let is_awake = Cell::default();
         Meter { generation, others, is_awake, requests: RefCell::default(), part: part_of_table(row), state }
     }
 

@@ -159,8 +159,10 @@ mod tests {
 
     #[test]
     fn requests_queue_briefly_and_are_then_throttled() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-        let (natives, watch) = (TableQuotas::new(1), watch(&runtime));
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
+        let natives = TableQuotas::new(1);
+        let watch = watch(&runtime);
         let throughput = Some(Throughput { read_units: 1, write_units: 1000 });
         let settings = PartitionSettings { version: 1, throughput, ..PartitionSettings::default() };
         let take = || natives.take((TABLE, &settings), AccessKind::Write, Units::ONE, &watch);
@@ -186,7 +188,8 @@ mod tests {
 
     #[test]
     fn an_unexecuted_request_uses_no_quota() {
-        let (natives, watch) = (TableQuotas::new(1), watch(&TestRuntime::new(1)));
+        let natives = TableQuotas::new(1);
+        let watch = watch(&TestRuntime::new(1));
         let on_demand_max = Rates { read_units: Some(10), write_units: None };
         let settings = PartitionSettings { version: 1, on_demand_max, ..PartitionSettings::default() };
         let take = |access| natives.take((TABLE, &settings), access, units(10), &watch);

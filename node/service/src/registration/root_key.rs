@@ -61,7 +61,8 @@ async fn attempt<D: Disk, R: Runtime>(
     } else {
         rows.iter().filter(has_key).map(|row| row.id).collect()
     };
-    let (mut silent, mut differing) = (Vec::new(), None);
+    let mut silent = Vec::new();
+    let mut differing = None;
     for place in others.into_iter().map(|node| ShardAddr { node, shard: ShardId(0) }) {
         match agrees(context, keys, place).await {
             Some(true) => return Ok(Ok(())),

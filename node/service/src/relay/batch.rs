@@ -83,7 +83,8 @@ impl<R: Runtime> Relay<R> {
 
     /// Splits a response, and copies the cluster map into the acknowledgements that follow it.
     async fn unpack(&self, response: &Frame) -> Option<Vec<Frame>> {
-        let (mut responses, mut map) = (Vec::new(), None);
+        let mut responses = Vec::new();
+        let mut map = None;
         for bytes in decode::<ResponseBatch>(response).ok()?.frames.iter() {
             let mut response = frame::open_exact(Bytes::copy_from_slice(bytes)).ok()?;
             if let Ok(mut ack) = decode::<HealthReportAck>(&response).map(HealthReportAck::from) {

@@ -39,8 +39,8 @@ impl Transport for Network {
             let response = match kind {
                 Kind::HealthReport => acknowledge(&request, Some(map())),
                 Kind::RequestBatch => {
-                    let (requests, mut map) =
-                        (&decode::<RequestBatch>(&request).unwrap().frames, Some(map()));
+                    let requests = &decode::<RequestBatch>(&request).unwrap().frames;
+                    let mut map = Some(map());
                     let requests = requests.iter().map(|bytes| frame::open(bytes.to_vec().into()).unwrap());
                     let frames = requests.map(|request| acknowledge(&request, map.take()).into()).collect();
                     encode(&ResponseBatch { frames }, 0, 0)
@@ -79,12 +79,15 @@ struct Node {
 
 impl Node {
     fn new(shards: u16, stalled_shard: Option<u16>) -> Node {
-        let (runtime, stalled, sent) = (TestRuntime::new(1), TestRuntime::new(2), Sent::default());
+        let runtime = TestRuntime::new(1);
+        let stalled = TestRuntime::new(2);
+        let sent = Sent::default();
         let state = NodeState::new(1, shards, &Settings::default());
         let start = |shard| {
             let nodes = Rc::new(Nodes::new((1..=3).map(|id| address(id, shards)).collect(), Vec::new()));
             nodes.take_map(map());
-            let (cluster, place) = (ClusterId(1), place(1, shard));
+            let cluster = ClusterId(1);
+            let place = place(1, shard);
             let identity =
                 Identity { cluster, place, store: 1, replaces: None, nodes, initial_members: Vec::new() };
             let runtime = if stalled_shard == Some(shard) { &stalled } else { &runtime };
@@ -103,7 +106,8 @@ impl Node {
     fn heartbeats(&self, from: std::ops::Range<u16>, to: ShardAddr) -> Vec<(u16, ShardAddr, Kind)> {
         let send = |shard: u16| async move {
             let (load, changed, led, health) = Default::default();
-            let (place, upto) = (place(1, shard), shard.into());
+            let place = place(1, shard);
+            let upto = shard.into();
             let report = ShardReport { place, incarnation: 1, load, map_version: 0, changed, upto, led };
             let message = HealthReport { report, health };
             let response = self.relays[usize::from(shard)].request(to, &encoder(&message)).await.unwrap();
@@ -131,7 +135,8 @@ fn a_core_sends_to_one_core_of_each_node() {
 #[test]
 fn the_heartbeats_of_a_node_are_one_message() {
     for shards in [6, 60] {
-        let (node, leader) = (Node::new(shards, None), place(2, 5));
+        let node = Node::new(shards, None);
+        let leader = place(2, 5);
         assert_eq!(node.heartbeats(0..shards, leader), [(5, leader, Kind::RequestBatch)]);
         assert_eq!(node.runtime.now_ns(), 0, "a complete batch does not linger");
     }
@@ -139,7 +144,8 @@ fn the_heartbeats_of_a_node_are_one_message() {
 
 #[test]
 fn a_stalled_proxy_is_bypassed_until_it_runs_again() {
-    let (node, leader) = (Node::new(4, Some(0)), place(2, 0));
+    let node = Node::new(4, Some(0));
+    let leader = place(2, 0);
     assert_eq!(node.heartbeats(1..4, leader), [(1, leader, Kind::RequestBatch)]);
     let noticed_ns = node.runtime.now_ns();
     node.call(2, leader).unwrap();

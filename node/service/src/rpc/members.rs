@@ -63,7 +63,9 @@ impl<D: Disk, R: Runtime> MemberClient<D, R> {
 
     /// Reads a partition's row from a shard that holds the catalogue.
     async fn row_at(&self, holder: ShardAddr, id: PartitionId) -> Result<Option<Vec<u8>>, CallError> {
-        let (partition, generation, key) = (PartitionId::CATALOGUE, CATALOGUE_GENERATION, partition_key(id));
+        let partition = PartitionId::CATALOGUE;
+        let generation = CATALOGUE_GENERATION;
+        let key = partition_key(id);
         let refused = |message: String| CallError::Refused { place: holder, message };
         if holder == self.own {
             let here = self.shard.serving(partition, generation);
@@ -265,7 +267,8 @@ fn read_state(reply: &Frame) -> Result<Option<MemberState>, String> {
             let state = decode::<ReplicaState>(reply).map_err(|error| error.to_string())?;
             let members = decode_members(&state.redirect.members)
                 .ok_or("a message contains an invalid group membership")?;
-            let (member, items) = (MemberId(state.member.into()), state.items.into());
+            let member = MemberId(state.member.into());
+            let items = state.items.into();
             let timestamp = evenkeel_model::Timestamp(state.timestamp_ns.into());
             Ok(Some(MemberState { member, leased: state.leased, items, timestamp, members }))
         }

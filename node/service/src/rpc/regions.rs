@@ -90,10 +90,12 @@ impl<D: Disk, R: Runtime> RegionRouter<D, R> {
     /// Divides another region's rows among the partitions that own them.
     pub(crate) async fn route_rows(&self, origin: &Origin, frame: &Frame) -> Response {
         let request = decode::<MergeRows>(frame)?;
-        let (link, is_resync) = ((&request.link).into(), request.is_resync);
+        let link = (&request.link).into();
+        let is_resync = request.is_resync;
         let mut rows: Vec<ReplicatedRow<'_>> = request.rows.iter().map(ReplicatedRow::from).collect();
         rows.sort_indirect_by_key(|row| row.key);
-        let (mut pending, mut floor) = (vec![rows.as_slice()], Timestamp::default());
+        let mut pending = vec![rows.as_slice()];
+        let mut floor = Timestamp::default();
         for _ in 0..ATTEMPTS_MAX {
             let mut groups = Vec::new();
             for mut rest in pending.drain(..) {
@@ -181,7 +183,8 @@ impl<D: Disk, R: Runtime> RegionRouter<D, R> {
         key: &[u8],
         request: &[u8],
     ) -> Result<Option<Frame>, Rejection> {
-        let (partition, generation) = (owner.word.partition, owner.word.generation);
+        let partition = owner.word.partition;
+        let generation = owner.word.generation;
         let message = ToPartition { partition, generation, key, region: region.to_owned(), request };
         let observe =
             |reply: WorkerReply| self.routes.observe(TableRef { name: table, id: None }, owner, &reply);

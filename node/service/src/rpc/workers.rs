@@ -151,9 +151,11 @@ mod tests {
 
     /// The response to a look-up, with the address of node 2.
     fn looked_up(table: Option<u32>, route: Option<PartitionLocation>) -> LookupResponse<'static> {
-        let (zone, host) = ("a".to_owned(), "db2".to_owned());
+        let zone = "a".to_owned();
+        let host = "db2".to_owned();
         let node = NodeAddress { id: NodeId(2), zone, host, port_base: 7101, shards: 1 };
-        let (tables, nodes) = (vec![Table { row: b"row" }], vec![Cow::Owned(node)]);
+        let tables = vec![Table { row: b"row" }];
+        let nodes = vec![Cow::Owned(node)];
         LookupResponse { tables, nodes, answers: vec![LookupResult { table, route }] }
     }
 

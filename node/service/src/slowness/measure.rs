@@ -36,7 +36,8 @@ impl Totals {
 
     fn loss_since(&self, before: &Totals) -> Vec<(NodeId, u8)> {
         let before: SortedMap<u64, &Path> = before.paths.iter().map(|path| (path.connection, path)).collect();
-        let (mut nodes, mut bytes) = (SortedMap::new(), 0);
+        let mut nodes = SortedMap::new();
+        let mut bytes = 0;
         for path in &self.paths {
             let Some(before) = before.get(&path.connection) else { continue };
             let (sent, lost) = nodes.entry(path.to.node).or_insert((0, 0));
@@ -53,7 +54,8 @@ impl Totals {
 
 /// The middle of the bucket that holds the median of the new observations.
 fn median_us(before: &HistogramSnapshot, now: &HistogramSnapshot) -> Option<u64> {
-    let (count, mut seen) = (now.count() - before.count(), 0);
+    let count = now.count() - before.count();
+    let mut seen = 0;
     let bucket = now.buckets.iter().zip(before.buckets).position(|(now, before)| {
         seen += now - before;
         seen > 0 && 2 * seen >= count

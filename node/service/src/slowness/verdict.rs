@@ -32,7 +32,8 @@ pub(super) fn loss_to(from: &Performance, node: NodeId) -> u8 {
 /// Why a shard's drive is an outlier in this round, if it is.
 pub(super) fn drive_outlier(own: &Performance, peers: &SortedMap<NodeId, Performance>) -> Option<String> {
     let latency = |what: &str, least_us: u64, figure: fn(&Performance) -> Option<u64>| {
-        let (own_us, usual_us) = (figure(own)?, median(peers.values().filter_map(figure))?);
+        let own_us = figure(own)?;
+        let usual_us = median(peers.values().filter_map(figure))?;
         (own_us >= least_us.max(usual_us.saturating_mul(FACTOR))).then(|| {
             format!(
                 "{what} take {} ms, against {:.1} ms on other nodes",

@@ -222,7 +222,8 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
         let state = &self.trees.state;
         let slicer = state.pages.slicer();
         let mut last = None;
-        let (mut deleted_bytes, mut ids) = (0, Vec::new());
+        let mut deleted_bytes = 0;
+        let mut ids = Vec::new();
         loop {
             slicer.yield_if_due().await;
             let partitions = state.partitions.borrow();

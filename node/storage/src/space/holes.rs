@@ -91,7 +91,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
 
     /// Adds the space of deleted items to the surplus, once it has stayed unused. Returns whether that is still awaited.
     fn collect_shrinkage(&self) -> bool {
-        let (shrunk_blocks, now_ns) = (self.shrunk_blocks(), self.inner.runtime.now_ns());
+        let shrunk_blocks = self.shrunk_blocks();
+        let now_ns = self.inner.runtime.now_ns();
         let space = &mut *self.inner.space.borrow_mut();
         let since_ns = space.holes.shrunk_since_ns.take().unwrap_or(now_ns);
         let Some(blocks) = shrunk_blocks else { return false };

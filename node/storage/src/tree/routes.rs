@@ -257,7 +257,8 @@ impl Condensed {
         // Keys start with a hash, so they are usually spread evenly. Each step of a bisection would miss the CPU cache twice.
         let steps = head.saturating_sub(self.first_head) / self.head_step;
         let guess = steps.saturating_add(1).min(self.count as u64 - 1) as usize;
-        let (low, high) = (guess.saturating_sub(GUESS_MARGIN), guess + GUESS_MARGIN);
+        let low = guess.saturating_sub(GUESS_MARGIN);
+        let high = guess + GUESS_MARGIN;
         let mut first = if low > 0 && is_before(low) { low } else { 0 };
         let end = if high < self.count && !is_before(high) { high } else { self.count };
         let mut count = end - first;

@@ -105,7 +105,8 @@ impl Client {
 
     /// The events that started on these days (counted since 1970). Skips rows in a newer format.
     pub async fn events_of(&self, days: impl Iterator<Item = u64>) -> Result<Vec<EventRow>, Error> {
-        let (days, mut found) = (days.collect::<Vec<u64>>(), Vec::new());
+        let days = days.collect::<Vec<u64>>();
+        let mut found = Vec::new();
         for some in days.chunks(DAY_CONCURRENCY) {
             let read =
                 |day: &u64| self.items(TABLE).query(*day).sort(SortCondition::begins_with("e")).into_future();

@@ -39,7 +39,8 @@ impl Client {
                 message: format!("table {table} has no partitions"),
             });
         }
-        let (mut calls, mut found) = (TaskSet::default(), Vec::with_capacity(routes.len()));
+        let mut calls = TaskSet::default();
+        let mut found = Vec::with_capacity(routes.len());
         for route in routes {
             if calls.len() >= PARTITIONS_ASKED_MAX {
                 found.extend(calls.join_next().await.transpose().map_err(Error::internal)?);

@@ -22,8 +22,9 @@ impl Client {
         policy: Vec<u8>,
         sse_key: Option<String>,
     ) -> Result<TableRow, Error> {
-        let (table, encoded, billings) =
-            (table.into_message(self).await?, features.encode(), billings(capacity.throughputs));
+        let table = table.into_message(self).await?;
+        let encoded = features.encode();
+        let billings = billings(capacity.throughputs);
         let table = CreateFullTable { table, settings: settings.into(), features: &encoded, billings };
         let request = TableRequest::Create(CreateTableWithPolicy { table, policy, sse_key });
         let request = WithIndexSettings { request, settings: index_settings(capacity.settings) };

@@ -138,7 +138,8 @@ impl Admin<'_> {
     /// # Errors
     /// Failures to read the catalogue.
     pub async fn partitions(self) -> Result<Vec<PartitionDescription>, Error> {
-        let (inner, deadline) = (self.client.inner(), self.client.deadline());
+        let inner = self.client.inner();
+        let deadline = self.client.deadline();
         let tables = inner.read_rows(tables_prefix(), None, deadline, TableRow::from_attributes).await?.0;
         let names = tables.into_iter().map(|table| (table.id, table.name));
         let names: SortedMap<TableId, String> = names.chain([(TableId::CATALOGUE, String::new())]).collect();
@@ -183,7 +184,8 @@ impl Client {
         routes: Vec<(String, Route)>,
     ) -> BoxFuture<'_, Result<Vec<PartitionDescription>, Error>> {
         Box::pin(async move {
-            let (mut asked, mut found) = (TaskSet::default(), Vec::with_capacity(routes.len()));
+            let mut asked = TaskSet::default();
+            let mut found = Vec::with_capacity(routes.len());
             for (table, route) in routes {
                 if asked.len() >= PARTITIONS_ASKED_MAX {
                     found.extend(asked.join_next().await.transpose().map_err(Error::internal)?);
@@ -207,7 +209,8 @@ impl Client {
         loop {
             for (target, _) in &members {
                 reports.entry(target.place).or_insert_with(|| {
-                    let (client, target) = (self.clone(), target.clone());
+                    let client = self.clone();
+                    let target = target.clone();
                     let request = PartitionState { partition, generation };
                     let ask = async move { (target.place, client.replica_state(&target, &request).await) };
                     calls.spawn(ask);
@@ -281,7 +284,9 @@ impl Client {
         partition: PartitionId,
         mut progress: impl FnMut(&ReplicaComparison),
     ) -> Result<ReplicaComparison, Error> {
-        let (mut begun, mut number, mut replied) = (0, None, Instant::now());
+        let mut begun = 0;
+        let mut number = None;
+        let mut replied = Instant::now();
         loop {
             let comparing = match self.route_of(partition).await {
                 Ok(route) => self.comparison(&route, number.is_none()).await,
@@ -323,8 +328,10 @@ impl Client {
     /// The route to a partition, from its catalogue row.
     pub(crate) fn route_of(&self, partition: PartitionId) -> BoxFuture<'_, Result<Route, Error>> {
         Box::pin(async move {
-            let (inner, deadline) = (self.inner(), self.deadline());
-            let (prefix, convert) = (partition_key(partition), PartitionRow::from_attributes);
+            let inner = self.inner();
+            let deadline = self.deadline();
+            let prefix = partition_key(partition);
+            let convert = PartitionRow::from_attributes;
             let (rows, _) = inner.read_rows(prefix, None, deadline, convert).await?;
             match rows.into_iter().find(|row| row.id == partition) {
                 Some(row) => {

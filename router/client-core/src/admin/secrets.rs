@@ -22,14 +22,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Polls a random node each time, so that no single node can withhold a revocation.
 pub(crate) async fn poll_revocations(inner: Arc<Inner>) {
-    let (tls, mut digest) = (&inner.config.tls, 0);
+    let tls = &inner.config.tls;
+    let mut digest = 0;
     // Most commands exit before their second poll, and would then be listed as running.
     let mut is_reporting = tls.trust().credentials().is_server;
     loop {
         if tls.claim_poll(now_s() / POLL_INTERVAL.as_secs()) {
             // Reloads changed files.
             tls.get();
-            let (trust, own) = (tls.trust(), tls.trust().credentials());
+            let trust = tls.trust();
+            let own = tls.trust().credentials();
             let report = if is_reporting && !own.process.is_empty() { own.encode() } else { Vec::new() };
             if let Some(list) = poll(&inner, &ReadRevocations { digest, process: trust.id(), report }).await {
                 digest = list.digest;
@@ -64,11 +66,13 @@ impl Client {
 
     /// What each running process has loaded, according to the nodes that respond.
     pub async fn loaded_credentials(&self) -> Result<Vec<Credentials>, Error> {
-        let (mut reports, mut reason) = (Vec::new(), String::new());
+        let mut reports = Vec::new();
+        let mut reason = String::new();
         for (_, response) in self.call_each_node(&ListCredentials {}, Kind::CredentialReports).await? {
             let Ok(frame) = response.map_err(|error| reason = error) else { continue };
             for entry in decode::<CredentialReports>(&frame).map_err(Error::internal)?.reports.iter() {
-                let (process, age_ms) = (entry.0.to_native(), entry.1.to_native());
+                let process = entry.0.to_native();
+                let age_ms = entry.1.to_native();
                 reports.extend(Credentials::decode(&entry.2).map(|report| (age_ms, (process, report))));
             }
         }

@@ -41,7 +41,8 @@ impl Client {
     pub async fn discard_stream_records(&self, table: &TableRow) -> Result<DiscardedRecords, Error> {
         let shared = Arc::new(table.clone());
         let discards = call_each(self.caller().cached_bounds(table), |key| {
-            let (client, table) = (self.clone(), shared.clone());
+            let client = self.clone();
+            let table = shared.clone();
             async move { client.discard_in_owner(&table, &key).await }
         });
         let mut pending = discards.await?;

@@ -300,7 +300,8 @@ impl Client {
             let table = Arc::new(table.clone());
             let is_eventual = self.catalogue_consistency == Consistency::Eventual;
             call_each(self.caller().cached_bounds(&table), |key| {
-                let (client, table) = (self.clone(), table.clone());
+                let client = self.clone();
+                let table = table.clone();
                 async move {
                     let request = CountPartition { table: &table, key: &key, is_eventual };
                     client.inner().call(&request, deadline).await

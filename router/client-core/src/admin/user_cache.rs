@@ -178,7 +178,8 @@ impl Inner {
 
     /// Compares all users and returns the catalogue slot that the cache now reflects.
     async fn sync_once(&self, mut waits: bool) -> Result<Slot, Error> {
-        let (mut comparison, mut as_of) = (of_users(), Slot(u64::MAX));
+        let mut comparison = of_users();
+        let mut as_of = Slot(u64::MAX);
         while let Some((question, known)) = self.user_cache.question(&comparison, waits) {
             let answer = self.sync_from_replicas(&question, known).await?;
             as_of = as_of.min(answer.slot);
@@ -197,7 +198,8 @@ impl Inner {
         let others = route.replicas.targets().iter().filter(|holder| holder.place != first.place);
         let mut holders: Vec<&Target> = [first].into_iter().chain(others).collect();
         holders.sort_indirect_by_key(|holder| !self.is_usable(holder));
-        let (mut newest, mut reason) = (None::<MapsCompared>, String::new());
+        let mut newest = None::<MapsCompared>;
+        let mut reason = String::new();
         let at_once = CompareMaps { waits: false, ..question.clone() };
         for holder in holders {
             // A stale response that can be used must not wait for an unreachable replica, or for a second long poll.
@@ -229,7 +231,8 @@ impl Inner {
         question: &CompareMaps,
     ) -> Result<(MapsCompared, bool), String> {
         let max_wait = if question.waits { WATCH_TIMEOUT } else { CATALOGUE_READ_TIMEOUT };
-        let (link, deadline) = (self.links.link(holder), Instant::now() + max_wait);
+        let link = self.links.link(holder);
+        let deadline = Instant::now() + max_wait;
         let deadline = Deadline { at: deadline, left_us: max_wait.as_micros() as u64 };
         let reply = self.exchange(&link, LaneChoice::Bulk, |out| out.write(question), deadline).await;
         let frame = reply.map_err(|failure| {
@@ -303,7 +306,8 @@ mod tests {
             let row = encode_item(&UserRow::new(name, key).to_attributes());
             MapRow { key: user_key(name), row }
         };
-        let (lower, rows) = (users_prefix(), names.iter().map(row).collect());
+        let lower = users_prefix();
+        let rows = names.iter().map(row).collect();
         let range = MapRange { upper: successor(&lower), lower, rows, routes: Vec::new() };
         MapsCompared { slot: Slot(slot), differing: Vec::new(), told: vec![range] }
     }
@@ -322,7 +326,8 @@ mod tests {
     fn an_older_response_counts_only_if_nothing_newer_arrived_since_the_request() {
         let user_cache = UserCache::new();
         let count = || lock(&user_cache.cached).map.rows(&users_prefix()).count();
-        let (mut one, mut other) = (of_users(), of_users());
+        let mut one = of_users();
+        let mut other = of_users();
         let (_, known) = user_cache.question(&one, false).unwrap();
         user_cache.take(&mut one, &users_at(9, &["ann", "bob"]), known);
         assert_eq!((count(), user_cache.question(&one, false).is_none()), (2, true));

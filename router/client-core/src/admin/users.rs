@@ -71,9 +71,12 @@ impl Users {
     }
 
     fn add(&mut self, row: UserRow) {
-        let (user, rights): (Arc<str>, _) = (Arc::from(row.name), Arc::new(row.rights));
+        let user: Arc<str> = Arc::from(row.name);
+        let rights = Arc::new(row.rights);
         for key in row.keys {
-            let (user, rights, sealed_secret) = (user.clone(), rights.clone(), key.sealed_secret);
+            let user = user.clone();
+            let rights = rights.clone();
+            let sealed_secret = key.sealed_secret;
             self.by_key.insert(key.id, Arc::new(KnownKey { user, sealed_secret, rights }));
         }
         self.by_name.insert(user, KnownUser { rights, pass: row.pass });

@@ -148,12 +148,14 @@ impl Admin<'_> {
         table: &str,
         options: &VerifyOptions,
     ) -> Result<Vec<RegionComparison>, Error> {
-        let (schema, repair_from) =
-            (self.client.describe_table(table).await?.schema, options.repair_from.clone());
+        let schema = self.client.describe_table(table).await?.schema;
+        let repair_from = options.repair_from.clone();
         let run = self.client.inner().unique_id() as u64;
         let mut request = VerifyReplicas { table: table.to_owned(), run, from: Vec::new(), repair_from };
-        let (mut active, mut waiting) = (Vec::<Segment>::new(), VecDeque::from([(Vec::new(), None)]));
-        let (mut tallies, mut partitions) = (SortedMap::<String, Tally>::new(), 0);
+        let mut active = Vec::<Segment>::new();
+        let mut waiting = VecDeque::from([(Vec::new(), None)]);
+        let mut tallies = SortedMap::<String, Tally>::new();
+        let mut partitions = 0;
         loop {
             let free = waiting.len().min(PARTITIONS_MAX - active.len());
             active.extend(waiting.drain(..free).map(|(from, end)| Segment::new(from, end)));

@@ -188,7 +188,8 @@ mod tests {
     #[tokio::test]
     async fn node_versions_are_requested_concurrently() {
         let cluster = Cluster::with_nodes(3);
-        let (state, asked) = (state(&cluster.data().nodes), Mutex::<Vec<IncomingRequest>>::default());
+        let state = state(&cluster.data().nodes);
+        let asked = Mutex::<Vec<IncomingRequest>>::default();
         cluster.intercept(move |request| {
             match request.kind() {
                 Some(Kind::DescribeCluster) => request.send(request.reply(&state)),

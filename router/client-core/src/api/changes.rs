@@ -221,7 +221,8 @@ impl Source {
                 message: format!("the stream of {name} is still being enabled"),
             });
         }
-        let (mut checkpoint, mut requests) = (Checkpoint::new(*id, stream), TaskSet::default());
+        let mut checkpoint = Checkpoint::new(*id, stream);
+        let mut requests = TaskSet::default();
         loop {
             while requests.len() < PAGES_MAX
                 && let Some((id, feed)) = feeds.next()
@@ -279,7 +280,8 @@ impl Source {
 
 /// The table of a checkpoint, with its stream, which may have been replaced since.
 async fn resumed_table(client: &Client, name: &str, checkpoint: &Checkpoint) -> Result<Arc<TableRow>, Error> {
-    let (mut table, wanted) = (find_table(client, name, checkpoint.table).await?, checkpoint.stream);
+    let mut table = find_table(client, name, checkpoint.table).await?;
+    let wanted = checkpoint.stream;
     let latest = Arc::make_mut(&mut table).features.stream.replace(wanted);
     // Another cluster may use the same table id, but its stream has another creation time.
     let is_own = latest.is_some_and(|latest| latest.made_ms == wanted.made_ms || latest.since > wanted.since);

@@ -147,14 +147,16 @@ impl TableDefinition {
                 wanted.view.name()
             ));
         }
-        let (found, wanted) = (row.features.expiry.as_ref()?, self.features.expiry.as_ref()?);
+        let found = row.features.expiry.as_ref()?;
+        let wanted = self.features.expiry.as_ref()?;
         (found != wanted)
             .then(|| format!("has the TTL attribute {}, not {}", found.attribute, wanted.attribute))
     }
 
     /// What can be added to an existing table now. The cluster builds or deletes one index at a time.
     fn missing(&self, row: &TableRow) -> FeaturesChange {
-        let (wanted, found) = (&self.features, &row.features);
+        let wanted = &self.features;
+        let found = &row.features;
         let is_idle = found.global.iter().all(|index| index.status == IndexStatus::Active);
         let index = wanted.global.iter().find(|index| is_idle && global_index(row, &index.name).is_none());
         let stream = wanted.stream.filter(|_| found.stream.is_none_or(|stream| !stream.is_on));
@@ -193,7 +195,8 @@ impl TableDefinition {
         }
         let missing = self.missing(&row);
         if missing != FeaturesChange::default() {
-            let (change, settings) = (TableChange::default(), SettingsChange::default());
+            let change = TableChange::default();
+            let settings = SettingsChange::default();
             // The cluster rejects a change that another client has made meanwhile.
             if let Err(error) = client.update_full_table(name, change, settings, missing.clone()).await
                 && !matches!(error, Error::TableInUse { .. })

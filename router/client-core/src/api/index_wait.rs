@@ -27,10 +27,12 @@ impl Client {
     pub async fn wait_for_index(&self, table: &TableRow, index: &str) -> Result<(), Error> {
         let found = table.features.global.iter().find(|global| global.name == index);
         let missing = || Error::invalid(format!("table {} has no global index {index}", table.name));
-        let (index, deadline) = (found.ok_or_else(missing)?.table, self.deadline());
+        let index = found.ok_or_else(missing)?.table;
+        let deadline = self.deadline();
         let table = Arc::new(table.clone());
         let waits = call_each(self.caller().cached_bounds(&table), |key| {
-            let (client, table) = (self.clone(), table.clone());
+            let client = self.clone();
+            let table = table.clone();
             async move { Ok((client.wait_for_feed(&table, &key, index, deadline).await?, ())) }
         });
         waits.await.map(drop)

@@ -70,8 +70,9 @@ impl Client {
         features: &TableFeatures,
         throughputs: Vec<(String, Option<Throughput>)>,
     ) -> Result<TableRow, Error> {
-        let (table, encoded, billings) =
-            (table.into_message(self).await?, features.encode(), billings(throughputs));
+        let table = table.into_message(self).await?;
+        let encoded = features.encode();
+        let billings = billings(throughputs);
         let request =
             message::CreateFullTable { table, settings: settings.into(), features: &encoded, billings };
         table_row(&self.submit(&request).await?)
@@ -87,12 +88,13 @@ impl Client {
         policy: Vec<u8>,
         sse_key: Option<String>,
     ) -> Result<TableRow, Error> {
-        let (table, encoded, billings) =
-            (table.into_message(self).await?, features.encode(), billings(capacity.throughputs));
+        let table = table.into_message(self).await?;
+        let encoded = features.encode();
+        let billings = billings(capacity.throughputs);
         let table =
             message::CreateFullTable { table, settings: settings.into(), features: &encoded, billings };
-        let (request, settings) =
-            (message::CreateTableWithPolicy { table, policy, sse_key }, index_settings(capacity.settings));
+        let request = message::CreateTableWithPolicy { table, policy, sse_key };
+        let settings = index_settings(capacity.settings);
         let row = if settings.is_empty() {
             self.submit(&request).await?
         } else {
@@ -172,7 +174,8 @@ pub(crate) fn find_index<'a>(
 ) -> Result<(IndexKey, &'a Projection, Option<u8>), Error> {
     let TableFeatures { local, global, .. } = &table.features;
     if let Some(index) = local.iter().find(|index| index.name == name) {
-        let (partition, sort) = (vec![table.schema.partition.clone()], vec![index.sort.clone()]);
+        let partition = vec![table.schema.partition.clone()];
+        let sort = vec![index.sort.clone()];
         return Ok((IndexKey { partition, sort }, &index.projection, Some(index.id)));
     }
     let index = global.iter().find(|index| index.name == name);

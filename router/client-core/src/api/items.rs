@@ -93,7 +93,8 @@ impl Items {
 
     /// Updates or creates the item with this key.
     pub fn update(&self, key: impl ToKey) -> UpdateItem {
-        let (changes, requires) = (Changes::default(), WriteRequirements::default());
+        let changes = Changes::default();
+        let requires = WriteRequirements::default();
         UpdateItem { items: self.clone(), key: key.into_key(), changes, requires }
     }
 

@@ -146,7 +146,8 @@ impl<T: Send + 'static> Lanes<T> {
             evenkeel_tasks::spawn(writer.clone().run_lane(jobs, batch_items, ended.clone()));
             sender
         };
-        let (lanes, memory) = ((0..lanes).map(lane).collect(), Arc::new(Semaphore::new(MEMORY_KIB_MAX)));
+        let lanes = (0..lanes).map(lane).collect();
+        let memory = Arc::new(Semaphore::new(MEMORY_KIB_MAX));
         Lanes { lanes, memory, runtime: tokio::runtime::Handle::current() }
     }
 
@@ -261,7 +262,8 @@ mod tests {
                 let _memory = memory.clone().try_acquire_owned().unwrap();
                 Job { name, key: name.0.to_be_bytes().to_vec(), item: None, _memory }
             });
-            let (mut backlog, mut batches) = (Backlog::new(), Vec::new());
+            let mut backlog = Backlog::new();
+            let mut batches = Vec::new();
             backlog.fill(BATCH_ITEMS, || jobs.next());
             while !backlog.batch.is_empty() {
                 batches.push(backlog.advance());

@@ -96,7 +96,8 @@ impl Client {
         Box::pin(async move {
             let table = Arc::new(table.clone());
             let feeds = call_each(self.caller().cached_bounds(&table), |key| {
-                let (client, table) = (self.clone(), table.clone());
+                let client = self.clone();
+                let table = table.clone();
                 async move { client.shards_at(&table, &key, deadline).await }
             });
             let mut shards: Vec<FeedShard> = feeds.await?.into_iter().flatten().collect();
@@ -116,8 +117,8 @@ impl Client {
     ) -> Result<FeedPage, Error> {
         let read: BoxFuture<'_, Result<FeedPage, Error>> = Box::pin(async move {
             let _begun = self.inner().in_flight.begin()?;
-            let (timed, options) =
-                (self.inner().timing.begin(Operation::Stream, table), Options::until(self.deadline()));
+            let timed = self.inner().timing.begin(Operation::Stream, table);
+            let options = Options::until(self.deadline());
             let page =
                 timed.scope(pin!(self.caller().read_shard(table, shard, from, records_max, options))).await;
             timed.end(&page);

@@ -55,7 +55,8 @@ impl Client {
     ) -> BoxFuture<'_, Result<TransactOutcome, Error>> {
         Box::pin(async move {
             check_actions(&actions)?;
-            let (inner, deadline) = (self.inner(), self.deadline());
+            let inner = self.inner();
+            let deadline = self.deadline();
             let _begun = inner.in_flight.begin()?;
             // The grace applies to the prepares, and again to the decision.
             let latest = deadline + 2 * call.large_items_grace.min(TIMEOUT_MAX) + HANDOVER_GRACE;
@@ -170,7 +171,8 @@ impl Host {
         deadline: Instant,
     ) -> Coordinator {
         Box::pin(async move {
-            let (inner, options) = (self.0.inner(), Options { deadline, ..self.0.options() });
+            let inner = self.0.inner();
+            let options = Options { deadline, ..self.0.options() };
             // Makes `finish` wait, also once the caller has gone.
             let _begun = inner.in_flight.begin()?;
             let timed = inner.timing.begin(Operation::Transact, &actions[0].table);

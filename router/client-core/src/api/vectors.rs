@@ -81,7 +81,8 @@ pub(crate) fn find_vector_index<'a>(
 }
 
 fn check_search(index: &VectorIndex, search: &VectorSearch) -> Result<(), Error> {
-    let (VectorIndex { name, dimensions, .. }, VectorSearch { vector, top_k, .. }) = (index, search);
+    let VectorIndex { name, dimensions, .. } = index;
+    let VectorSearch { vector, top_k, .. } = search;
     let invalid = |message: String| Err(Error::invalid(message));
     if !(1..=VECTOR_TOP_K_MAX).contains(&(*top_k as usize)) {
         return invalid(format!("a search returns 1 to {VECTOR_TOP_K_MAX} items, not {top_k}"));

@@ -88,8 +88,11 @@ pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
         let address = address_of(&node).unwrap_or_default();
         let responds = greetings.values().any(|handshake| handshake.place.node == node.id);
         let error = errors.remove(&address).unwrap_or_else(|| "another node uses its address".to_owned());
-        let (id, zone, error) = (node.id, node.zone, (!responds).then_some(error));
-        let (name, empty_node) = (names.remove(&id), empty.get(&address).cloned().filter(|_| !responds));
+        let id = node.id;
+        let zone = node.zone;
+        let error = (!responds).then_some(error);
+        let name = names.remove(&id);
+        let empty_node = empty.get(&address).cloned().filter(|_| !responds);
         nodes.insert(
             id,
             ProbedNode {
@@ -133,7 +136,8 @@ async fn read_names(
 ) -> (BTreeMap<NodeId, String>, BTreeMap<String, String>) {
     let cluster = cluster.unwrap_or(AskMembership::ANY_CLUSTER);
     let requests = running.values().map(|&server| dialer.identify(server, cluster)).collect();
-    let (mut names, mut empty) = (BTreeMap::new(), BTreeMap::new());
+    let mut names = BTreeMap::new();
+    let mut empty = BTreeMap::new();
     for (node, address) in join_all(requests).await.into_iter().zip(running.keys()) {
         match node.filter(|node| !node.name.is_empty()) {
             Some(node) if node.is_member() => drop(names.insert(node.address.id, node.name)),

@@ -28,11 +28,14 @@ pub struct SampleWriter {
 impl SampleWriter {
     /// Sends a sample once. Returns true as soon as a node has stored it, and false if none has.
     pub async fn send(&self, client: &Client, summary: String, detail: String) -> bool {
-        let (links, sample) = (&client.inner().links, Arc::new(RecordSample { summary, detail }));
+        let links = &client.inner().links;
+        let sample = Arc::new(RecordSample { summary, detail });
         let nodes = recipients(links.dialer().nodes(), &lock(&self.failures));
         let (stored, mut first_stored) = tokio::sync::mpsc::channel(COPIES);
         for target in nodes.iter().filter_map(|node| Target::of(node, ShardId(0))) {
-            let (link, sample, failures) = (links.link(&target), sample.clone(), self.failures.clone());
+            let link = links.link(&target);
+            let sample = sample.clone();
+            let failures = self.failures.clone();
             let stored = stored.clone();
             links.spawn(async move {
                 if call_once(&link, &*sample, Kind::Done).await.is_ok() {
@@ -78,7 +81,8 @@ impl SampleReader {
     /// Learns the current nodes from the seeds, and from one known node in case the seeds are gone. Forgets those
     /// that none of them lists.
     pub async fn discover(&self) {
-        let (dialer, nodes) = (self.links.dialer(), self.nodes());
+        let dialer = self.links.dialer();
+        let nodes = self.nodes();
         let known = nodes.get(random() as usize % nodes.len().max(1));
         let known =
             known.and_then(|node| Target::of(node, ShardId(0))).map(|target| target.address.to_string());
@@ -113,7 +117,8 @@ impl SampleReader {
 /// The details of the last seconds, as JSON, from all nodes that are up and respond.
 pub async fn recent_details(client: &Client, state: &ClusterState) -> Vec<String> {
     let read_all = |node| async move {
-        let (mut details, mut next) = (Vec::new(), Some(ReadSamples::default()));
+        let mut details = Vec::new();
+        let mut next = Some(ReadSamples::default());
         while let Some(request) = next.map(|next| ReadSamples { summary: u64::MAX, ..next })
             && let Ok(page) = read_page(&client.inner().links, node, request).await
         {

@@ -33,7 +33,8 @@ impl Balancer {
 
     /// The server for the next look-up; `None` if all healthy ones have exceeded their share.
     pub(crate) fn pick(&self, preferred: Option<usize>, is_healthy: impl Fn(usize) -> bool) -> Option<usize> {
-        let (now, count) = (self.clock.fetch_add(REFILL, Relaxed), self.full_at.len());
+        let now = self.clock.fetch_add(REFILL, Relaxed);
+        let count = self.full_at.len();
         let cost = COST * count as u64;
         let take = |server: usize, burst: u64| {
             let full_at = self.full_at[server].load(Relaxed).max(now) + cost;

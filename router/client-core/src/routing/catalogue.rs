@@ -32,7 +32,8 @@ pub(crate) fn catalogue_table() -> &'static TableRow {
 
 /// The condition that a row of a partition belongs to this table.
 pub(crate) fn of_table(id: TableId) -> Vec<u8> {
-    let (table, id) = (Path::attribute("table"), AttributeValue::N(Number::from(id.0)));
+    let table = Path::attribute("table");
+    let id = AttributeValue::N(Number::from(id.0));
     let mut condition = Condition::default();
     condition.test(Test::Compare(Comparator::Equal, Operand::Path(table), Operand::Value(id)));
     condition.encode()
@@ -133,7 +134,9 @@ impl Inner {
                 |cause: &str| Error::Expired { message: format!("the catalogue request timed out{cause}") };
             let mut cause = String::new();
             let mut route = self.catalogue(None).await?;
-            let (mut hint, mut failures, mut was_lost) = (Hint::default(), 0, false);
+            let mut hint = Hint::default();
+            let mut failures = 0;
+            let mut was_lost = false;
             loop {
                 let link = self.links.link(Caller(self).next_replica(&hint, &route.replicas));
                 let failure = match Caller(self)
@@ -185,7 +188,8 @@ impl Inner {
         mut take: impl FnMut(&[u8], &[u8]),
     ) -> Result<Slot, Error> {
         self.state.counters.catalogue_reads.add(1);
-        let (upper, mut lower) = (successor(&prefix), prefix);
+        let upper = successor(&prefix);
+        let mut lower = prefix;
         let mut applied = Slot(u64::MAX);
         loop {
             let range = Range {

@@ -65,7 +65,8 @@ fn middle(lower: &[u8], upper: Option<&[u8]>) -> Vec<u8> {
         bytes.iter_mut().zip(&key[common..]).for_each(|(to, from)| *to = *from);
         u64::from_be_bytes(bytes)
     };
-    let (first, last) = (number(lower), upper.map_or(u64::MAX, number));
+    let first = number(lower);
+    let last = upper.map_or(u64::MAX, number);
     match first + (last - first) / 2 {
         half if half > first => [&lower[..common], &half.to_be_bytes()].concat(),
         _ => lower.to_vec(),
@@ -90,11 +91,13 @@ mod tests {
     #[tokio::test]
     async fn each_partition_is_called_once_with_bounded_concurrency() {
         let bounds = even_bounds(PARTITIONS);
-        let (waiting, gate) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
+        let waiting = Arc::new(AtomicUsize::new(0));
+        let gate = Arc::new(Semaphore::new(0));
         let call = |key: Vec<u8>| {
             let place = bounds.partition_point(|lower| *lower <= key) - 1;
             let owned = (bounds[place].clone(), bounds.get(place + 1).cloned());
-            let (waiting, gate) = (waiting.clone(), gate.clone());
+            let waiting = waiting.clone();
+            let gate = gate.clone();
             async move {
                 if place.is_multiple_of(2) {
                     waiting.fetch_add(1, Ordering::Relaxed);
@@ -129,7 +132,8 @@ mod tests {
             let call = |key: Vec<u8>| {
                 let place = bounds.partition_point(|lower| *lower <= key) - 1;
                 let owned = (bounds[place].clone(), bounds.get(place + 1).cloned());
-                let (calls, answered_before) = (calls.clone(), calls.load(Ordering::Relaxed));
+                let answered_before = calls.load(Ordering::Relaxed);
+                let calls = calls.clone();
                 async move {
                     calls.fetch_add(1, Ordering::Relaxed);
                     Ok((owned, (place, answered_before)))

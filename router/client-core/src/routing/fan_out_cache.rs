@@ -37,7 +37,8 @@ impl<T, K: Eq + Hash> FanOutCache<T, K> {
         suffices: impl Fn(Instant, &[T]) -> bool,
         fetch_all: impl Future<Output = Result<Vec<T>, Error>>,
     ) -> Result<Arc<[T]>, Error> {
-        let (came, of_table) = (Instant::now(), self.of(table));
+        let came = Instant::now();
+        let of_table = self.of(table);
         let late = |_| Error::Expired {
             message: "waiting for a concurrent poll of the table's partitions".to_owned(),
         };
@@ -111,7 +112,8 @@ mod tests {
 
     #[tokio::test]
     async fn no_caller_waits_for_others_beyond_the_deadline() {
-        let (cache, soon) = (FanOutCache::<usize>::default(), Instant::now() + Duration::from_millis(1));
+        let cache = FanOutCache::<usize>::default();
+        let soon = Instant::now() + Duration::from_millis(1);
         let of_table = cache.of(TABLE);
         let _asking = of_table.lock().await;
         let late = cache.get(TABLE, soon, |_, _| true, async { Ok(Vec::new()) }).await;

@@ -44,7 +44,8 @@ impl Inner {
     /// that of their regions.
     fn probe_targets(&self) -> Vec<Target> {
         let Some(route) = self.holders.route() else { return Vec::new() };
-        let (mut targets, leader) = (route.replicas.targets().to_vec(), route.replicas.first().place);
+        let mut targets = route.replicas.targets().to_vec();
+        let leader = route.replicas.first().place;
         targets.sort_indirect_by_key(|target| target.place != leader);
         // The list may still have removed nodes, and the newest are the least likely to be among them.
         for node in self.links.dialer().nodes().iter().rev() {

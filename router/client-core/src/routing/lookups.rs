@@ -115,7 +115,8 @@ impl Lookups {
         if self.waiting.load(Ordering::Relaxed) >= LOOKUPS_WAITING_MAX {
             return self.refused();
         }
-        let (server, is_sure) = (self.servers.pick(mode), mode.is_consistent());
+        let server = self.servers.pick(mode);
+        let is_sure = mode.is_consistent();
         let is_urgent = match mode {
             LookupMode::Piggyback(link, effect) => {
                 effect == Effect::Read && server.as_ref().is_some_and(|server| Arc::ptr_eq(server, link))
@@ -313,9 +314,11 @@ impl LookupQueries {
     }
 
     fn look_ups(&self) -> impl Iterator<Item = Lookup<'_>> {
-        let (mut table_at, mut key_at) = (0, 0);
+        let mut table_at = 0;
+        let mut key_at = 0;
         let look_up = move |&LookupQuery { sought, table_end, key_end }: &LookupQuery| {
-            let (table, key) = (&self.tables[table_at..table_end], &self.keys[key_at..key_end]);
+            let table = &self.tables[table_at..table_end];
+            let key = &self.keys[key_at..key_end];
             (table_at, key_at) = (table_end, key_end);
             Lookup { table, sought, key }
         };

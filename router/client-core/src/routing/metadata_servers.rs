@@ -79,7 +79,8 @@ impl KnownServers {
 
 impl Servers {
     pub(crate) fn new(links: Arc<Links>, random: u64) -> Servers {
-        let (known, refresh) = (ArcSwap::default(), Notify::new());
+        let known = ArcSwap::default();
+        let refresh = Notify::new();
         Servers { links, random, known, refresh, refreshed: Notify::new() }
     }
 
@@ -259,7 +260,8 @@ impl Inner {
 
 /// Refreshes the lists of servers and nodes periodically, and sooner if no server responds. Stops with the client.
 pub(crate) async fn run_discovery(inner: Arc<Inner>) {
-    let (servers, mut early) = (&inner.lookups.servers, 0..EARLY_REFRESHES);
+    let servers = &inner.lookups.servers;
+    let mut early = 0..EARLY_REFRESHES;
     let mut nodes_refreshed = Instant::now();
     loop {
         sleep(SERVERS_PAUSE).await;
@@ -294,7 +296,8 @@ mod tests {
     fn clients_spread_evenly_even_after_a_server_stops() {
         let server = |id| MetadataServer { address: format!("db{id}:7101"), place: None };
         let servers: Vec<MetadataServer> = (0..4).map(server).collect();
-        let (before, after) = (clients(&servers), clients(&servers[..3]));
+        let before = clients(&servers);
+        let after = clients(&servers[..3]);
         assert!(before.iter().all(|count| (180..320).contains(count)), "{before:?}");
         let more: Vec<usize> = after.iter().zip(&before).map(|(after, before)| after - before).collect();
         assert!(more.iter().all(|count| (40..130).contains(count)), "{before:?}, then {after:?}");

@@ -152,7 +152,8 @@ mod tests {
 
     async fn nodes(seed: &str) -> Result<Vec<String>, SeedFailure> {
         let issued = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
-        let (pem, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
+        let pem = issued.cert.pem();
+        let key = issued.signing_key.serialize_pem();
         let tls = crate::tls::client_config(pem.as_bytes(), pem.as_bytes(), key.as_bytes()).unwrap();
         super::nodes(seed, &tls.into()).await
     }

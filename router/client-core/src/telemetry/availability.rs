@@ -242,7 +242,8 @@ mod tests {
     #[tokio::test]
     async fn a_closing_client_reports_remaining_counts() {
         let cluster = Cluster::start().await;
-        let (reader, client) = (cluster.client().await, reporting(&cluster).await);
+        let reader = cluster.client().await;
+        let client = reporting(&cluster).await;
         reader.keep_availability().await.unwrap();
         let day = now_s() / DAY_S;
         client.finish().await;

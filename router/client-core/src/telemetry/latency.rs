@@ -174,7 +174,8 @@ impl Timed<'_> {
 
 impl Drop for Timed<'_> {
     fn drop(&mut self) {
-        let (operation, outcome) = (self.operation as usize, self.outcome as usize);
+        let operation = self.operation as usize;
+        let outcome = self.outcome as usize;
         if let Some(span) = &self.span {
             span.record("outcome", OUTCOMES[outcome]);
         }

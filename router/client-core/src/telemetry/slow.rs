@@ -48,8 +48,10 @@ struct Part {
 
 impl Part {
     fn of(call: &TimedCall<'_, Instant>) -> Option<Part> {
-        let (table, route) = (call.table?, call.route?);
-        let (took, leader) = (call.times.total(), route.replicas.first().clone());
+        let table = call.table?;
+        let route = call.route?;
+        let took = call.times.total();
+        let leader = route.replicas.first().clone();
         Some(Part { took, table: table.name.clone(), table_id: table.id, partition: route.partition, leader })
     }
 

@@ -93,7 +93,8 @@ impl Inner {
         let holders = self.holders.route().map(|route| route.replicas.targets().to_vec());
         let mut targets: Vec<Target> = preferred.into_iter().chain(holders.into_iter().flatten()).collect();
         targets.sort_indirect_by_key(|target| self.links.is_suspected(target));
-        let (keep, mut message) = (KeepTrace { id, part }, "no node is known".to_owned());
+        let keep = KeepTrace { id, part };
+        let mut message = "no node is known".to_owned();
         for target in targets {
             match self.call_replica(&target, &keep, Kind::Done).await {
                 Ok(_) => return Ok(()),
@@ -159,7 +160,8 @@ impl Client {
 
     /// The same among the requests that began at or after a time.
     pub async fn slowest_since(&self, count: u32, since: SystemTime) -> Result<Vec<SlowRequest>, Error> {
-        let (mut found, mut silent) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut silent = Vec::new();
         let since_us = since.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
         let answers = self.call_nodes(SlowestSince { count, since_us }, Kind::Slowest).await?;
         let node_count = answers.len();
@@ -190,11 +192,13 @@ impl Client {
         request: M,
         wanted: Kind,
     ) -> Result<Responses, Error> {
-        let (inner, mut calls) = (self.inner(), TaskSet::default());
+        let inner = self.inner();
+        let mut calls = TaskSet::default();
         let listed = inner.current_nodes(self.deadline()).await;
         for node in listed.unwrap_or_else(|_| inner.links.dialer().nodes()) {
             let Some(target) = Target::of(&node, ShardId(0)) else { continue };
-            let (client, request) = (self.clone(), request.clone());
+            let client = self.clone();
+            let request = request.clone();
             calls.spawn(async move {
                 let answer = client.inner().call_replica(&target, &request, wanted).await;
                 (target.place.node, answer)

@@ -185,9 +185,11 @@ impl Data {
         }
         // As on nodes, the split takes a slot, and both children continue after it.
         whole.written.0 += 1;
-        let (mut ended, begins) = (whole.shards(), whole.written);
+        let mut ended = whole.shards();
+        let begins = whole.written;
         ended.iter_mut().for_each(|shard| shard.ends = shard.ends.or(Some(whole.written)));
-        let (items, table) = (whole.items.split_off(&split.key), whole.table.clone());
+        let items = whole.items.split_off(&split.key);
+        let table = whole.table.clone();
         let half = self.partitions.get_mut(&right.id).expect("it was added");
         (half.items, half.table, half.written, half.begins) = (items, table, begins, begins);
         self.partitions.insert(left.id, Partition { row: left, ended, begins, ..whole });
@@ -254,7 +256,8 @@ impl Partition {
 
     /// Keeps a write's result for as long as its client may retry.
     pub(super) fn keep(&mut self, token: &ArchivedWriteToken, done: WriteResult) {
-        let (session, lowest) = (u128::from(token.session), u64::from(token.lowest));
+        let session = u128::from(token.session);
+        let lowest = u64::from(token.lowest);
         self.done.retain(|(writer, sequence), _| *writer != session || *sequence >= lowest);
         self.done.insert((session, token.sequence.into()), done);
     }

@@ -159,7 +159,8 @@ impl Data {
         if table.features == TableFeatures::default() {
             return;
         }
-        let (version, made_ms) = (table.version, now_ms());
+        let version = table.version;
+        let made_ms = now_ms();
         (table.features.version, table.features.told) = (version, version);
         for (index, id) in table.features.local.iter_mut().zip(1..) {
             index.id = id;
@@ -205,10 +206,13 @@ impl Data {
         else {
             return;
         };
-        let (row, table, index) = (row.clone(), table.to_owned(), index.to_owned());
+        let row = row.clone();
+        let table = table.to_owned();
+        let index = index.to_owned();
         let Some(table) = self.table(&table) else { return };
         let Some(index) = table.features.global.iter().find(|known| known.name == index) else { return };
-        let (kept, vector) = (index.held(&table.schema), index.vector());
+        let kept = index.held(&table.schema);
+        let vector = index.vector();
         let of_table = self.partitions.values().filter(|partition| partition.row.table == table.id);
         let rows = of_table.flat_map(|partition| &partition.items).filter_map(|(key, item)| {
             if let Some(vector) = &vector {

@@ -260,7 +260,9 @@ impl IncomingRequest {
         }
         let items_max = u32::from(range.items_max) as usize;
         let bytes_max = u64::from(u32::from(range.bytes_max).min(RANGE_BYTES_MAX));
-        let (mut scanned, mut scanned_bytes, mut rows) = (0, 0, Vec::new());
+        let mut scanned = 0;
+        let mut scanned_bytes = 0;
+        let mut rows = Vec::new();
         for (key, item) in &all {
             if scanned == items_max || scanned_bytes >= bytes_max {
                 break;
@@ -300,7 +302,8 @@ pub(super) fn changed(change: Change<'_>, before: Option<&Item<'_>>) -> Result<O
             Item::check(item).map(|_| Some(Format::Archive.convert(item).into_owned())).map_err(invalid)
         }
         Change::Update { program, key_item } => {
-            let (program, key) = (UpdateView::check(program), Item::check(key_item));
+            let program = UpdateView::check(program);
+            let key = Item::check(key_item);
             let made = program.map_err(invalid)?.updated(before, &key.map_err(invalid)?);
             Ok(made.map_err(invalid)?.map(|item| Format::Archive.convert_owned(item)))
         }

@@ -112,7 +112,8 @@ mod tests {
     #[tokio::test]
     async fn a_map_syncs_with_the_cluster_and_learns_leaders() {
         let cluster = Cluster::with_nodes(2);
-        let (client, nodes) = (cluster.client().await, cluster.data().nodes.clone());
+        let client = cluster.client().await;
+        let nodes = cluster.data().nodes.clone();
         client.create_table(berths("north")).await.unwrap();
         let mut map = Map::new();
         for part in [MapPart::Rows, MapPart::Routes, MapPart::Words] {
@@ -142,7 +143,8 @@ mod tests {
     #[tokio::test]
     async fn nodes_report_metadata_servers_and_lookup_counts() {
         let cluster = Cluster::with_nodes(2);
-        let (client, nodes) = (cluster.client().await, cluster.data().nodes.clone());
+        let client = cluster.client().await;
+        let nodes = cluster.data().nodes.clone();
         client.create_table(berths("north")).await.unwrap();
         let frame = call(&client, &nodes[1], &AskMetadata {}, Kind::MetadataState).await;
         let state = MetadataState::from(decode::<MetadataState>(&frame).unwrap());

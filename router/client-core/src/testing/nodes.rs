@@ -69,7 +69,8 @@ impl State {
         let endpoint = Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into());
         let endpoint = endpoint.expect("this machine has a free UDP port");
         let port_base = endpoint.local_addr().expect("it is bound").port();
-        let (zone, host) = ("a".to_owned(), Ipv4Addr::LOCALHOST.to_string());
+        let zone = "a".to_owned();
+        let host = Ipv4Addr::LOCALHOST.to_string();
         lock(&self.data).join(NodeAddress { id, zone, host, port_base, shards: 1 });
         tokio::spawn(accept(self.clone(), id, endpoint.clone()));
         endpoint
@@ -84,7 +85,9 @@ async fn accept(state: Arc<State>, node: NodeId, endpoint: Endpoint) {
             while let Ok((send, receive)) = connection.accept_bi().await {
                 let (answers, outgoing) = mpsc::unbounded_channel();
                 tokio::spawn(write(send, outgoing));
-                let (state, connection, number) = (state.clone(), connection.clone(), receive.id().index());
+                let state = state.clone();
+                let connection = connection.clone();
+                let number = receive.id().index();
                 tokio::spawn(
                     Lane { state, node, connection, number, answers, is_batch: false }.read(receive),
                 );

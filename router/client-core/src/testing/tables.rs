@@ -25,8 +25,10 @@ impl IncomingRequest {
         settings: SettingsChange,
         features: TableFeatures,
     ) -> Answer {
-        let (name, schema) = (table_name(&request.name)?, schema(request)?);
-        let (throughput, now_ms) = (throughput(&request.billing), now_ms());
+        let name = table_name(&request.name)?;
+        let schema = schema(request)?;
+        let throughput = throughput(&request.billing);
+        let now_ms = now_ms();
         let created = self.state().change(|data| {
             if data.table(&name).is_some() {
                 let message = format!("table {name} already exists");

@@ -31,7 +31,8 @@ impl IncomingRequest {
     pub(super) fn prepare(&self) -> Answer {
         let asked = decode::<Prepare>(self.frame()).map_err(invalid)?;
         let named = ((&asked.partition).into(), (&asked.generation).into());
-        let (number, request) = (u128::from(asked.transaction), RequestName::from(&asked.request));
+        let number = u128::from(asked.transaction);
+        let request = RequestName::from(&asked.request);
         self.on_partition(named, true, |partition| {
             let reply = |state| Ok(self.reply(&Prepared { state, latest: 0, reasons: Vec::new() }));
             let first = asked.actions.first().map(|action| &*action.key).unwrap_or_default();
@@ -130,7 +131,8 @@ impl Partition {
         if condition.is_some_and(|condition| !condition.matches(view.as_ref())) {
             return Err((ReasonCode::ConditionFailed, String::new()));
         }
-        let (item, program) = (action.item.as_deref(), action.program.as_deref());
+        let item = action.item.as_deref();
+        let program = action.program.as_deref();
         let change = match (ActionKind::from(&action.kind), item, program) {
             (ActionKind::Check, ..) => return Ok(None),
             (ActionKind::Delete, ..) => Change::Delete,

@@ -19,7 +19,8 @@ impl IncomingRequest {
         self.on_partition(named, request.consistent, |partition| {
             let index = partition.table.as_ref().and_then(|table| table.stored_vector_index());
             let index = index.ok_or_else(|| invalid("the partition is not part of a vector index"))?;
-            let (mut rows, mut vector) = (Vec::new(), Vec::new());
+            let mut rows = Vec::new();
+            let mut vector = Vec::new();
             for (key, stored) in partition.items.iter().filter(|(key, _)| is_wanted(key)) {
                 let row = Item::read(stored).map_err(invalid)?;
                 if filter.is_none_or(|filter| filter.matches(Some(&row)))
@@ -54,7 +55,8 @@ fn score(distance: Distance, query: &[f32], vector: &[f32]) -> f64 {
     let sum = |term: fn(f64, f64) -> f64| -> f64 {
         query.iter().zip(vector).map(|(&q, &v)| term(q.into(), v.into())).sum()
     };
-    let (product, norms) = (sum(|q, v| q * v), (sum(|q, _| q * q) * sum(|_, v| v * v)).sqrt());
+    let product = sum(|q, v| q * v);
+    let norms = (sum(|q, _| q * q) * sum(|_, v| v * v)).sqrt();
     match distance {
         Distance::Euclidean => sum(|q, v| (q - v).powi(2)).sqrt(),
         Distance::DotProduct => product,

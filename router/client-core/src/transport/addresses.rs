@@ -41,7 +41,8 @@ impl AddressBook {
     /// Reads what is intact of a file, which need not exist.
     pub(crate) fn open(file: PathBuf) -> AddressBook {
         let text = fs::read_to_string(&file).unwrap_or_default();
-        let (mut seeds, mut hosts) = (Vec::new(), HashMap::new());
+        let mut seeds = Vec::new();
+        let mut hosts = HashMap::new();
         for line in text.lines().take(SAVED_NODES_MAX) {
             let (seed, ip) = line.split_once(' ').unwrap_or((line, ""));
             if let Some((host, _)) = host_and_port(seed) {
@@ -54,7 +55,8 @@ impl AddressBook {
 
     /// A copy for a forked process.
     pub(crate) fn after_fork(&self) -> AddressBook {
-        let (hosts, text) = (inherit(&self.hosts).into(), inherit(&self.text).into());
+        let hosts = inherit(&self.hosts).into();
+        let text = inherit(&self.text).into();
         AddressBook { file: self.file.clone(), seeds: self.seeds.clone(), hosts, text, saving: false.into() }
     }
 
@@ -106,7 +108,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_starts_from_saved_addresses_without_its_seeds_or_dns() {
-        let (cluster, directory) = (Cluster::start().await, tempfile::tempdir().unwrap());
+        let cluster = Cluster::start().await;
+        let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("router.seeds");
         Client::connect(cluster.config().with_address_file(file.clone())).await.unwrap();
         while !file.exists() {

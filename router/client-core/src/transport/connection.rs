@@ -157,7 +157,8 @@ impl Dialer {
         incarnation: u64,
         counters: Arc<Counters>,
     ) -> Dialer {
-        let (started, nodes) = (Instant::now(), Mutex::default());
+        let started = Instant::now();
+        let nodes = Mutex::default();
         let tokens = Arc::new(Tokens::new(local_entropy()));
         Dialer {
             endpoint,
@@ -355,7 +356,8 @@ impl Dialer {
         check_revocation(&trust, &line)?;
         // This precedes every request on the connection, so clones that send new writes on it have different sessions.
         self.tokens.renew(line.nonce.get().copied().unwrap_or_else(local_entropy));
-        let (watched, started) = (line.clone(), self.started);
+        let watched = line.clone();
+        let started = self.started;
         evenkeel_tasks::spawn(async move {
             let distrusted = async {
                 while changes.changed().await.is_ok() && *changes.borrow() == epoch {
@@ -436,7 +438,8 @@ fn check_revocation(trust: &Trust, line: &SharedConnection) -> Result<(), Connec
 async fn watch(line: Arc<SharedConnection>, started: Instant) {
     // A live node acknowledges this, however slow its responses are.
     let ping = || line.send(Lane::Small, encode(&Ping {}, 0, 0));
-    let (mut received, mut silent) = (line.received(), 0);
+    let mut received = line.received();
+    let mut silent = 0;
     while !line.pending.is_lost() {
         if !line.pending.is_waiting() {
             tokio::select! {

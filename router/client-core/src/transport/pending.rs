@@ -168,7 +168,8 @@ impl Pending {
 
     /// Times out overdue inline requests. Wakes each other request once, so that it sets its own timer.
     pub(crate) fn tick(&self, now: Instant) {
-        let (mut table, mut wakes) = (lock(&self.table), WakeList::default());
+        let mut table = lock(&self.table);
+        let mut wakes = WakeList::default();
         for index in 0..table.slots.len() {
             let slot = &mut table.slots[index];
             let is_first = !mem::replace(&mut slot.has_ticked, true);
@@ -186,7 +187,8 @@ impl Pending {
 
     /// Fails all pending and future requests. Returns whether this was the first call.
     pub(crate) fn fail(&self, reason: &str) -> bool {
-        let (mut table, mut wakes) = (lock(&self.table), WakeList::default());
+        let mut table = lock(&self.table);
+        let mut wakes = WakeList::default();
         if table.lost.is_some() {
             return false;
         }
@@ -219,7 +221,8 @@ impl Table {
 
     /// The slot of a request, if it is still waiting.
     fn slot(&mut self, id: u64) -> Option<&mut Slot> {
-        let (turn, index) = ((id >> 32) as u32, id as u32);
+        let turn = (id >> 32) as u32;
+        let index = id as u32;
         self.slots.get_mut(index as usize).filter(|slot| slot.turn == turn)
     }
 
@@ -327,7 +330,8 @@ mod tests {
 
     #[test]
     fn out_of_order_responses_reach_their_callers() {
-        let (pending, woken) = (Pending::default(), Arc::new(Woken::default()));
+        let pending = Pending::default();
+        let woken = Arc::new(Woken::default());
         let mut waiters: Vec<_> = (0..10).map(|_| pending.wait().unwrap()).collect();
         assert!(waiters.iter_mut().all(|waiter| poll(waiter, &woken).is_pending()));
         let ids: Vec<u64> = waiters.iter().map(Waiter::id).collect();
@@ -340,7 +344,8 @@ mod tests {
 
     #[test]
     fn a_late_answer_does_not_reach_the_next_request_in_its_slot() {
-        let (pending, woken) = (Pending::default(), Arc::new(Woken::default()));
+        let pending = Pending::default();
+        let woken = Arc::new(Woken::default());
         let abandoned = pending.wait().unwrap().id();
         let mut next = pending.wait().unwrap();
         assert_eq!(next.id() as u32, abandoned as u32);
@@ -356,7 +361,8 @@ mod tests {
 
     #[test]
     fn the_first_tick_wakes_a_request_which_still_gets_its_response() {
-        let (pending, woken) = (Pending::default(), Arc::new(Woken::default()));
+        let pending = Pending::default();
+        let woken = Arc::new(Woken::default());
         let waker = Waker::from(woken.clone());
         let context = &mut Context::from_waker(&waker);
         // The second request reuses the slot.
@@ -394,7 +400,8 @@ mod tests {
 
     #[test]
     fn an_inline_request_is_settled_once_by_its_answer_its_deadline_or_the_loss_of_the_connection() {
-        let (pending, now) = (Pending::default(), Instant::now());
+        let pending = Pending::default();
+        let now = Instant::now();
         let run = |seconds| {
             let deadline = now + Duration::from_secs(seconds);
             let inline_request = Arc::new(RecordingRequest { deadline, outcomes: Mutex::default() });
@@ -417,7 +424,8 @@ mod tests {
 
     #[test]
     fn a_request_wakes_the_idle_watchdog() {
-        let (pending, woken) = (Pending::default(), Arc::new(Woken::default()));
+        let pending = Pending::default();
+        let woken = Arc::new(Woken::default());
         let waker = Waker::from(woken.clone());
         let mut context = Context::from_waker(&waker);
         let mut until_waiting = pin!(pending.until_waiting());
@@ -431,8 +439,10 @@ mod tests {
 
     #[test]
     fn a_lost_connection_fails_only_pending_and_future_requests() {
-        let (pending, woken) = (Pending::default(), Arc::new(Woken::default()));
-        let (mut answered, mut waiting) = (pending.wait().unwrap(), pending.wait().unwrap());
+        let pending = Pending::default();
+        let woken = Arc::new(Woken::default());
+        let mut answered = pending.wait().unwrap();
+        let mut waiting = pending.wait().unwrap();
         assert!(poll(&mut waiting, &woken).is_pending());
         pending.answer([answer_to(answered.id())].into_iter(), &mut WakeList::default());
         assert!(pending.fail("gone") && !pending.fail("again"));

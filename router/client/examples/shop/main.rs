@@ -46,7 +46,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 async fn serve(client: &Client, listener: TcpListener) -> std::io::Result<()> {
     loop {
-        let ((socket, _), client) = (listener.accept().await?, client.clone());
+        let (socket, _) = listener.accept().await?;
+        let client = client.clone();
         // If the caller disconnects, hyper drops the handler's future. A transaction still commits or aborts promptly.
         let handler = service_fn(move |request| respond(client.clone(), request));
         tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), handler));

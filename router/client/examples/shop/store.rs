@@ -136,7 +136,8 @@ async fn consume(client: &Client) -> Result<(), Error> {
     let start = stored.clone().map_or(StreamStart::Oldest, StreamStart::After);
     let mut changes = client.items(ORDERS).changes(start).await?;
     while let Some(record) = changes.next().await {
-        let (record, checkpoint) = (record?, changes.checkpoint());
+        let record = record?;
+        let checkpoint = changes.checkpoint();
         // The checkpoint commits together with the record's effect, and only if no other instance has moved it.
         let mut transaction = client
             .transaction()

@@ -32,6 +32,7 @@ fn with_members(py: Python<'_>, error: &ApiError) -> PyResult<PyErr> {
         }
     }
     let item = error.item.as_ref().map(|json| decode(py, json.as_bytes(), Shape::Attributes)).transpose()?;
-    let (members, item) = (members.unbind(), item.map(Bound::unbind));
+    let members = members.unbind();
+    let item = item.map(Bound::unbind);
     Ok(Failure::new_err((error.kind.name(), error.message.clone(), error.status(), members, item)))
 }

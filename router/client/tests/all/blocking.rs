@@ -34,7 +34,8 @@ fn requests_are_waited_for_on_any_thread() {
     let berths = client.items("berths");
     thread::scope(|scope| {
         for first in [0, 100, 200, 300] {
-            let (client, berths) = (client.clone(), &berths);
+            let client = client.clone();
+            let berths = &berths;
             scope.spawn(move || {
                 for number in first..first + 25 {
                     client.wait(berths.update(("Hull", number)).add("calls", 1)).unwrap();
@@ -64,7 +65,8 @@ fn unusable_input_is_reported() {
 
 #[test]
 fn a_blocking_write_fails_over() {
-    let ((us, _us_end), (eu, _eu_end)) = (cluster(), cluster());
+    let (us, _us_end) = cluster();
+    let (eu, _eu_end) = cluster();
     let direct = Client::connect(eu.clone()).unwrap();
     let table = CreateTable::with_keys("ships", ("name", KeyType::S), None);
     direct.wait(direct.create_table_if_missing(table)).unwrap();

@@ -20,7 +20,8 @@ async fn a_flood_of_requests_for_absent_tables_does_not_reach_the_catalogue() {
     let absent = Err(Error::TableNotFound { table: "absent".to_owned() });
     assert!(tasks.join_all().await.into_iter().all(|result| result == absent));
     assert_eq!((cluster.seen(Kind::Range), cluster.seen(Kind::Get)), before);
-    let (messages, look_ups) = (cluster.seen(Kind::LookUps) as u64, cluster.look_ups());
+    let messages = cluster.seen(Kind::LookUps) as u64;
+    let look_ups = cluster.look_ups();
     assert!(messages * 10 < look_ups, "{look_ups} look-ups in {messages} messages");
 }
 

@@ -91,13 +91,15 @@ async fn a_client_is_used_from_several_threads_at_once() {
     let table = client.table("plain").await.unwrap();
     let threads: Vec<_> = (0..4)
         .map(|thread| {
-            let (client, table) = (client.clone(), table.clone());
+            let client = client.clone();
+            let table = table.clone();
             std::thread::spawn(move || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
                 runtime.block_on(async {
                     let mut tasks = tokio::task::JoinSet::new();
                     for at in 0..200 {
-                        let (client, table) = (client.clone(), table.clone());
+                        let client = client.clone();
+                        let table = table.clone();
                         let key = encode_key(&KeyValue::S(format!("{thread} {at}")), None);
                         let written = encode_item(&item(&format!("{thread} {at}"), at));
                         tasks.spawn(async move {

@@ -22,7 +22,8 @@ async fn connect(regions: &[(&str, ClientConfig)]) -> Result<FailoverClient, Err
 
 /// Two regions, of which the first rejects its next request of a kind.
 async fn failing(request: Request, code: RefusalCode) -> ([Cluster; 2], FailoverClient) {
-    let (us, eu) = (region().await, region().await);
+    let us = region().await;
+    let eu = region().await;
     let mut config = us.config();
     config.retry.attempts_max = 1;
     let client = connect(&[("us", config), ("eu", eu.config())]).await.unwrap();
@@ -94,7 +95,8 @@ async fn a_partly_applied_batch_is_not_repeated() {
 #[tokio::test]
 async fn one_reachable_region_suffices_to_start() {
     let eu = region().await;
-    let (up, mut down) = (("eu", eu.config()), ("us", eu.config()));
+    let up = ("eu", eu.config());
+    let mut down = ("us", eu.config());
     down.1.seeds.clear();
     assert_eq!(connect(&[down.clone(), up.clone()]).await.unwrap().active_region(), "eu");
     for (regions, text) in
@@ -107,7 +109,8 @@ async fn one_reachable_region_suffices_to_start() {
 
 #[tokio::test]
 async fn a_region_without_the_table_is_skipped_and_hides_no_outage() {
-    let (us, eu) = (Cluster::start().await, region().await);
+    let us = Cluster::start().await;
+    let eu = region().await;
     let client = connect(&[("us", us.config()), ("eu", eu.config())]).await.unwrap();
     client.write(put).await.unwrap();
     assert_eq!((client.active_region(), client.failovers()), ("us", 1));
@@ -123,7 +126,9 @@ async fn a_region_is_used_only_once_it_has_caught_up() {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU32, Ordering};
 
-    let (us, eu, probes) = (region().await, region().await, Arc::new(AtomicU32::new(0)));
+    let us = region().await;
+    let eu = region().await;
+    let probes = Arc::new(AtomicU32::new(0));
     let counter = probes.clone();
     us.intercept(move |request| {
         if request.kind() != Some(Kind::AskCatchUp) {

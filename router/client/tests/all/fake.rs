@@ -77,7 +77,8 @@ fn replica(member: usize, node: NodeId) -> ReplicaDescriptor {
 impl Cluster {
     /// Nodes 1 to `nodes`, with the catalogue on node 1.
     pub fn start(nodes: u32) -> Cluster {
-        let (cluster, script) = (testing::Cluster::with_nodes(nodes), Arc::<Mutex<Script>>::default());
+        let cluster = testing::Cluster::with_nodes(nodes);
+        let script = Arc::<Mutex<Script>>::default();
         let told = script.clone();
         cluster.intercept(move |request| act(&told, request));
         Cluster { cluster, script }
@@ -134,7 +135,10 @@ impl Cluster {
         self.change(|data| {
             let NodeAddress { zone, host, shards, .. } =
                 data.nodes.iter().find(|node| node.id == id).unwrap().clone();
-            let (store, replaces, life, since_ms) = (id.0.into(), None, NodeStatus::Up, 0);
+            let store = id.0.into();
+            let replaces = None;
+            let life = NodeStatus::Up;
+            let since_ms = 0;
             let row = NodeRow { id, zone, host, port_base, shards, store, replaces, life, since_ms };
             data.write_row(node_key(id), &row.to_attributes());
         });

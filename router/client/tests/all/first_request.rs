@@ -20,7 +20,8 @@ struct Berth {
 
 /// A cluster with the table `berths`, and how many look-ups have arrived there.
 async fn berths() -> (Cluster, Arc<AtomicUsize>) {
-    let (cluster, asked) = (Cluster::start().await, Arc::new(AtomicUsize::new(0)));
+    let cluster = Cluster::start().await;
+    let asked = Arc::new(AtomicUsize::new(0));
     let count = asked.clone();
     cluster.intercept(move |request| {
         if request.kind() == Some(Kind::LookUps) {

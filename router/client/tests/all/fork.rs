@@ -45,7 +45,9 @@ fn inherited_handles_work_in_children_and_grandchildren_of_a_busy_parent() {
     let items = client.items("plain");
     let add = || drop(client.wait(items.update("a").add("v", 1)).unwrap());
     thread::scope(|scope| {
-        let ((_running, stopped), (client, items)) = (mpsc::channel::<()>(), (&client, &items));
+        let (_running, stopped) = mpsc::channel::<()>();
+        let client = &client;
+        let items = &items;
         let (started, has_started) = mpsc::channel();
         scope.spawn(move || {
             started.send(()).unwrap();
@@ -85,7 +87,8 @@ fn a_child_fails_over() {
     if !is_isolated() {
         return;
     }
-    let ((us, _us_end), (eu, _eu_end)) = (cluster(), cluster());
+    let (us, _us_end) = cluster();
+    let (eu, _eu_end) = cluster();
     let direct = with_table(eu.clone());
     let client = FailoverClient::connect(vec![("us".to_owned(), us), ("eu".to_owned(), eu)]).unwrap();
     let add = |client: FailoverClient| {

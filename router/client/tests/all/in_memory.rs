@@ -37,7 +37,8 @@ fn fewer_ships(than: u64) -> Vec<u8> {
 /// Increments Hull's ship count and returns it.
 async fn moor(client: &Client, table: &TableRow) -> Result<AttributeValue, Error> {
     let actions = vec![Action::Add(Path::attribute("ships"), number(1))];
-    let (program, key_item) = (Update { operands: vec![], actions }.encode(), encode_item(&port("Hull")));
+    let program = Update { operands: vec![], actions }.encode();
+    let key_item = encode_item(&port("Hull"));
     let key = encode_key(&KeyValue::S("Hull".to_owned()), None);
     let options = WriteOptions { return_new: ReturnContent::Item, ..WriteOptions::default() };
     let change = Change::Update { program: &program, key_item: &key_item };

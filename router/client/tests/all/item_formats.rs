@@ -14,7 +14,8 @@ async fn the_encoded_api_takes_either_format_and_returns_version_1() {
     let (_cluster, client) = plain().await;
     let table = client.table("plain").await.unwrap();
     let key = table.schema.key_of(&key("a")).unwrap();
-    let (archive, compact) = (encode_item(&item("a", 1)), compact::encode(&item("a", 1)));
+    let archive = encode_item(&item("a", 1));
+    let compact = compact::encode(&item("a", 1));
     for sent in [&archive, &compact] {
         client.put_encoded(&table, &key, sent, false).await.unwrap();
         let found = client.get_encoded(&table, &key, Consistency::Strong).await.unwrap().unwrap();
@@ -28,7 +29,8 @@ async fn the_encoded_api_takes_either_format_and_returns_version_1() {
 
 #[tokio::test]
 async fn nodes_get_compact_items() {
-    let (cluster, (seen, formats)) = (Cluster::start().await, mpsc::channel());
+    let cluster = Cluster::start().await;
+    let (seen, formats) = mpsc::channel();
     cluster.intercept(move |request| {
         let record = |item: &[u8]| seen.send(Format::of(item)).unwrap();
         if let Ok(put) = decode::<Put>(request.frame()) {
@@ -54,7 +56,8 @@ async fn the_name_of_a_transaction_does_not_depend_on_the_format() {
     let (_cluster, client) = plain().await;
     let table = client.table("plain").await.unwrap();
     let name = |item| {
-        let (table, kind) = (table.clone(), TransactKind::Put(item));
+        let table = table.clone();
+        let kind = TransactKind::Put(item);
         TransactName::new(
             7,
             &[Transact { table, key: vec![1], kind, condition: None, return_old_on_failure: false }],

@@ -30,9 +30,12 @@ async fn a_reported_size_is_never_mistaken_for_an_item() {
     let (_cluster, client) = plain().await;
     let table = client.table("plain").await.unwrap();
     let encoded = encode_key(&KeyValue::S("a".to_owned()), None);
-    let (large, small) = (item("a", 123_456_789), item("a", 1));
-    let (large_bytes, small_bytes) = (large.size_bytes() as u64, small.size_bytes() as u64);
-    let (large, small) = (encode_item(&large), encode_item(&small));
+    let large = item("a", 123_456_789);
+    let small = item("a", 1);
+    let large_bytes = large.size_bytes() as u64;
+    let small_bytes = small.size_bytes() as u64;
+    let large = encode_item(&large);
+    let small = encode_item(&small);
     let cases = [
         (Change::Put(&small), false, small_bytes),
         (Change::Put(&large), false, large_bytes),
@@ -79,7 +82,8 @@ async fn a_scan_visits_every_item_of_every_partition_once() {
     let client = cluster.client().await;
     fill(&client, "spread", 40).await;
     for limit in [None, Some(1), Some(7), Some(40), Some(41)] {
-        let (mut values, mut after) = (Vec::new(), None);
+        let mut values = Vec::new();
+        let mut after = None;
         loop {
             let page = client.scan("spread", limit, after.as_ref()).await.unwrap();
             assert!(page.items.len() <= limit.unwrap_or(u32::MAX) as usize);

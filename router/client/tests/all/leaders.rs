@@ -60,7 +60,8 @@ async fn throughput_quotas_come_from_the_current_catalogue_leader() {
     let client = cluster.client().await;
     let limit = Rates { read_units: None, write_units: Some(100) };
     let used = Usage { reads: Units::ZERO, writes: Units::whole(30) };
-    let (refused, share) = (Usage::default(), used);
+    let refused = Usage::default();
+    let share = used;
     let usage = TableUse { table: TableId(5), version: 1, limit, used, refused, share };
     let request = TakeShares { asker: 1, tables: vec![usage] };
     for leader in [1, 2, 1] {

@@ -88,8 +88,10 @@ async fn a_closed_client_says_so() {
 #[tokio::test]
 async fn a_write_that_was_sent_before_the_client_was_closed_may_have_happened() {
     let (cluster, client) = plain().await;
-    let (mut puts, mut gets) = (cluster.hold(Kind::Put, 1), cluster.hold(Kind::Get, 1));
-    let (writer, reader) = (client.clone(), client.clone());
+    let mut puts = cluster.hold(Kind::Put, 1);
+    let mut gets = cluster.hold(Kind::Get, 1);
+    let writer = client.clone();
+    let reader = client.clone();
     let writing = tokio::spawn(async move { writer.put("plain", item("a", 1)).await });
     let reading = tokio::spawn(async move { reader.get("plain", key("a")).await });
     let _held = (puts.recv().await.unwrap(), gets.recv().await.unwrap());
@@ -103,7 +105,8 @@ async fn a_write_that_was_sent_before_the_client_was_closed_may_have_happened() 
 async fn finish_rejects_new_operations_and_drains_the_rest() {
     let (cluster, client) = plain().await;
     let mut held = cluster.hold(Kind::Put, 1);
-    let (writer, finisher) = (client.clone(), client.clone());
+    let writer = client.clone();
+    let finisher = client.clone();
     let writing = tokio::spawn(async move { writer.put("plain", item("a", 1)).await });
     let held = held.recv().await.unwrap();
     let finishing = tokio::spawn(async move { finisher.finish().await });

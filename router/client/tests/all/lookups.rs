@@ -28,7 +28,8 @@ async fn tables_that_come_and_go_cost_a_client_nothing() {
     let (cluster, client) = plain().await;
     client.put("plain", item("a", 1)).await.unwrap();
     let heard = || cluster.seen(Kind::Range) + cluster.seen(Kind::CompareMaps);
-    let (look_ups, before) = (cluster.look_ups(), heard());
+    let look_ups = cluster.look_ups();
+    let before = heard();
     for id in 100..1100 {
         let name = format!("table {id}");
         cluster.add_table(&table_row(id, &name, None), 1);
@@ -62,7 +63,8 @@ async fn each_request_sends_one_lookup_regardless_of_the_cache() {
     let mut misses = Vec::new();
     for (name, prepare) in steps {
         prepare(&client);
-        let (before, missed) = (cluster.look_ups(), client.statistics().lookup_misses);
+        let before = cluster.look_ups();
+        let missed = client.statistics().lookup_misses;
         for at in 0..40 {
             let key = encode_key(&KeyValue::S(format!("key {at}")), None);
             client.get_encoded(&table, &key, Consistency::Strong).await.unwrap();
@@ -85,7 +87,8 @@ async fn only_cache_misses_wait_for_the_lookup() {
     let mut held = cluster.hold(Kind::LookUps, 1);
     let table = table_row(5, "plain", None);
     let waits = tokio::spawn({
-        let (client, table) = (client.clone(), table.clone());
+        let client = client.clone();
+        let table = table.clone();
         async move { client.get_encoded(&table, b"key", Consistency::Strong).await }
     });
     let look_up = held.recv().await.unwrap();
@@ -116,7 +119,8 @@ async fn lookups_go_along_with_requests_to_cores_that_serve_metadata() {
         counts.push(asked());
     }
     let more = [0, 1, 2].map(|node| {
-        let (before, after) = (counts[0][node], counts[1][node]);
+        let before = counts[0][node];
+        let after = counts[1][node];
         (after.look_ups - before.look_ups, after.requests - before.requests)
     });
     assert!(more.iter().all(|(_, requests)| *requests > 0), "{more:?}");
@@ -142,7 +146,8 @@ async fn a_table_that_is_opened_for_a_request_is_looked_up_together_with_its_par
         (KeyHint::Encoded(vec![encoded[0] ^ 0x80]), 2),
     ];
     for (hint, expected) in hints {
-        let (client, before) = (cluster.client().await, cluster.look_ups());
+        let client = cluster.client().await;
+        let before = cluster.look_ups();
         let name = format!("{hint:?}");
         let (opened, table) = client.open_table("spread", || hint).await.unwrap();
         opened.get_encoded(&table, &encoded, Consistency::Strong).await.unwrap();
@@ -178,7 +183,8 @@ async fn retries_look_up_only_if_the_partition_is_somewhere_else() {
     lookups_are((&cluster, &client), before, 1, "the request's own answer says where it is now").await;
 
     cluster.lead(PartitionId(500), NodeId(1));
-    let (before, retries) = (cluster.look_ups(), client.statistics().retries);
+    let before = cluster.look_ups();
+    let retries = client.statistics().retries;
     for value in 3..6 {
         client.put("plain", item("a", value)).await.unwrap();
     }

@@ -103,7 +103,9 @@ async fn fill(client: &Client, table: &str, count: u64) {
 }
 
 fn full_range(items_max: u32) -> RangeRequest {
-    let (lower, consistency) = (Vec::new(), Consistency::Strong);
-    let (upper, filter) = (None, None);
+    let lower = Vec::new();
+    let consistency = Consistency::Strong;
+    let upper = None;
+    let filter = None;
     RangeRequest { lower, upper, consistency, reverse: false, items_max, bytes_max: u32::MAX, filter }
 }

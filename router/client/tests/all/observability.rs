@@ -86,7 +86,8 @@ impl Recorder for Samples {
 #[tokio::test]
 async fn a_recorder_installed_later_gets_one_sample_per_request() {
     let (cluster, client) = plain().await;
-    let (items, (sender, samples)) = (client.items("plain"), mpsc::channel());
+    let items = client.items("plain");
+    let (sender, samples) = mpsc::channel();
     let recorder = Samples(sender, String::new());
     let _installed = metrics::set_default_local_recorder(&recorder);
     cluster.next(Kind::Put, Action::CloseConnection);

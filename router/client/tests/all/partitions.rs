@@ -52,8 +52,8 @@ async fn replicas_are_those_that_the_leader_names_or_else_those_that_the_catalog
         if request.kind() != Some(Kind::PartitionState) {
             return Some(request);
         }
-        let (node, descriptors) =
-            (request.node().0, members.map(|(number, kind)| descriptor(number, kind)).to_vec());
+        let node = request.node().0;
+        let descriptors = members.map(|(number, kind)| descriptor(number, kind)).to_vec();
         request.send(match node {
             3 => request.reply(&Refusal::without_cause(RefusalCode::WrongPartition, "it is gone")),
             _ => request.reply(&state(node, node == 1 && leads.load(Ordering::Relaxed), descriptors)),
@@ -71,7 +71,8 @@ async fn replicas_are_those_that_the_leader_names_or_else_those_that_the_catalog
         }
     });
 
-    let (copy, log) = (MemberKind::Storage, MemberKind::Log);
+    let copy = MemberKind::Storage;
+    let log = MemberKind::Log;
     for (is_so, expected) in [
         (true, [(1, copy, true), (2, copy, true), (4, log, true)]),
         (false, [(1, copy, true), (2, copy, true), (3, copy, false)]),

@@ -47,7 +47,8 @@ async fn permanent_rejections_are_reported_as_such() {
         (RefusalCode::Damaged, |error| matches!(error, Error::Damaged { .. })),
         (RefusalCode::Unsupported, |error| matches!(error, Error::Unsupported { .. })),
     ];
-    let (table, encoded) = (client.table("plain").await.unwrap(), encode_item(&item("a", 1)));
+    let table = client.table("plain").await.unwrap();
+    let encoded = encode_item(&item("a", 1));
     for (at, (code, is_expected)) in cases.into_iter().enumerate() {
         cluster.next(Kind::Put, Action::Refuse(code));
         let error = client.put_encoded(&table, b"key", &encoded, false).await.unwrap_err();

@@ -320,7 +320,8 @@ async fn partitions_whose_clocks_are_an_hour_apart_commit_after_one_retry() {
     let cluster = testing::Cluster::start().await;
     cluster.change(|data| data.add_table(&table_row(5, "spread", None), 4));
     let now = UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
-    let ((rejected, rejections), (committed, commits)) = (mpsc::channel(), mpsc::channel());
+    let (rejected, rejections) = mpsc::channel();
+    let (committed, commits) = mpsc::channel();
     cluster.intercept(move |request| {
         if let Ok(finish) = decode::<Finish>(request.frame())
             && finish.commits
@@ -355,7 +356,8 @@ async fn a_transaction_that_is_dropped_at_any_step_commits_and_unlocks_its_items
     let cases = steps.into_iter().flat_map(|kind| [(kind, false), (kind, true)]);
     for (value, (kind, ends_runtime)) in (1..).zip(cases) {
         let client = cluster.client().await;
-        let (transaction, mut held) = (put_all(&client, value), cluster.hold(kind, 1));
+        let transaction = put_all(&client, value);
+        let mut held = cluster.hold(kind, 1);
         let dropping = async move {
             tokio::select! {
                 result = transaction => panic!("{result:?} without a response to {kind:?}"),
@@ -372,7 +374,8 @@ async fn a_transaction_that_is_dropped_at_any_step_commits_and_unlocks_its_items
 async fn a_dropped_transaction_aborts_even_if_it_held_the_last_clone() {
     let (cluster, reader) = spread().await;
     let transaction = put_all(&cluster.client().await, 1).when(attribute("v").equals(7));
-    let (open, mut held) = (reader.statistics().connections as usize, cluster.hold(Kind::Prepare, 1));
+    let open = reader.statistics().connections as usize;
+    let mut held = cluster.hold(Kind::Prepare, 1);
     let held = tokio::select! {
         result = transaction => panic!("{result:?} without a response"),
         held = held.recv() => held.unwrap(),

@@ -168,7 +168,8 @@ async fn streams_read_page_after_page_and_end_after_an_error() {
         berths.put(&berth("Hull", number, &large)).await.unwrap();
     }
     for limit in [16, 9, 1, 100] {
-        let (mut stream, mut found) = (berths.query("Hull").limit(limit).stream(), Vec::new());
+        let mut stream = berths.query("Hull").limit(limit).stream();
+        let mut found = Vec::new();
         while let Some(item) = stream.next().await {
             found.push(item.unwrap());
         }
@@ -320,7 +321,8 @@ async fn indexes_find_items_by_other_attributes() {
     for (port, number, ship) in [("Hull", 1, "Meteor"), ("Hull", 2, "Aurora"), ("Oslo", 3, "Meteor")] {
         berths.put(&berth(port, number, ship)).await.unwrap();
     }
-    let (by_ship, here) = (berths.index("byShip"), berths.index("ships"));
+    let by_ship = berths.index("byShip");
+    let here = berths.index("ships");
     let from = |number: u32| SortCondition::at_least(number);
     let cases = [
         (by_ship.query("Meteor"), vec![1, 3]),
@@ -415,7 +417,8 @@ async fn index_keys_may_have_several_attributes() {
     {
         berths.update(("Hull", number)).set("ship", ship).set("year", year).set("day", day).await.unwrap();
     }
-    let (partition, sort) = ([("port", S), ("ship", S)], [("year", N), ("day", S)]);
+    let partition = [("port", S), ("ship", S)];
+    let sort = [("year", N), ("day", S)];
     let indexed = definition().global_index("calls", &partition, &sort, Projection::KeysOnly);
     cluster.client().await.ensure_table(indexed).await.unwrap();
     let calls = berths.index("calls");
@@ -492,7 +495,8 @@ async fn an_empty_set_is_a_missing_attribute_in_updates_and_conditions() {
         flags: Set<Vec<u8>>,
     }
     let (_cluster, berths) = berths().await;
-    let (update, none) = (|| berths.update(("Hull", 1)).returning_new(), Set([0u8; 0]));
+    let update = || berths.update(("Hull", 1)).returning_new();
+    let none = Set([0u8; 0]);
     for (update, expected) in [
         (update().add("flags", Set([1])).when(attribute("flags").equals(none)), vec![1]),
         (update().add("flags", none).when(attribute("flags").differs_from(none)), vec![1]),

@@ -48,7 +48,8 @@ async fn users_are_followed() {
 
 #[tokio::test]
 async fn concurrent_user_misses_share_one_request() {
-    let (cluster, asked) = (Cluster::with_nodes(1), Arc::new(AtomicUsize::new(0)));
+    let cluster = Cluster::with_nodes(1);
+    let asked = Arc::new(AtomicUsize::new(0));
     let count = asked.clone();
     cluster.intercept(move |request| {
         let is_at_once = || !decode::<CompareMaps>(request.frame()).unwrap().waits;
@@ -71,7 +72,8 @@ async fn concurrent_user_misses_share_one_request() {
 
 #[tokio::test]
 async fn a_client_that_follows_users_waits_for_a_complete_list() {
-    let (cluster, refused) = (Cluster::with_nodes(1), AtomicUsize::new(0));
+    let cluster = Cluster::with_nodes(1);
+    let refused = AtomicUsize::new(0);
     put(&cluster, "ann", "read");
     cluster.intercept(move |request| {
         if request.kind() != Some(Kind::CompareMaps) || refused.fetch_add(1, Ordering::Relaxed) >= 3 {
@@ -85,7 +87,8 @@ async fn a_client_that_follows_users_waits_for_a_complete_list() {
 
 #[tokio::test]
 async fn a_new_user_is_found_even_if_all_maps_lag() {
-    let (cluster, behind) = (Cluster::with_nodes(1), Arc::new(AtomicUsize::new(0)));
+    let cluster = Cluster::with_nodes(1);
+    let behind = Arc::new(AtomicUsize::new(0));
     let left = behind.clone();
     cluster.intercept(move |request| {
         if request.kind() != Some(Kind::CompareMaps) {

@@ -33,7 +33,8 @@ async fn ids(search: SearchItems) -> Vec<u64> {
 
 /// Responds once exactly this many requests are in flight, and `meanwhile` has run.
 fn hold(cluster: &Cluster, count: usize, meanwhile: impl FnOnce()) -> impl Future<Output = ()> {
-    let (before, mut held) = (cluster.seen(Kind::SearchVectors), cluster.hold(Kind::SearchVectors, count));
+    let before = cluster.seen(Kind::SearchVectors);
+    let mut held = cluster.hold(Kind::SearchVectors, count);
     async move {
         let mut requests = Vec::new();
         while requests.len() < count {
@@ -130,7 +131,8 @@ async fn only_winners_are_fetched_and_those_that_change_meanwhile_are_replaced()
         cluster.change(|data| {
             let mut partitions = data.partitions.values();
             let owner = partitions.find(|one| one.row.table == hidden && !one.items.is_empty()).unwrap();
-            let (id, key) = (owner.row.id, owner.items.keys().nth(6).unwrap().clone());
+            let id = owner.row.id;
+            let key = owner.items.keys().nth(6).unwrap().clone();
             data.split(id, &PlannedSplit { key, left: PartitionId(900_000), right: PartitionId(900_001) });
         });
         fetch.answer().await;

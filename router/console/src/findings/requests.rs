@@ -28,8 +28,8 @@ pub(super) fn findings(Facts { traffic, quotas, .. }: &Facts) -> Vec<Finding> {
         findings.push(Finding::new("router", "No router is running.", &evidence, remedy).critical_if(true));
     }
     if let Some(shares) = shares(traffic, |counts| counts.failed, FAILED_SHARE_MIN) {
-        let (evidence, remedy) =
-            (format!("requests fail: {shares}"), "their errors name the cause; see docs/health.md");
+        let evidence = format!("requests fail: {shares}");
+        let remedy = "their errors name the cause; see docs/health.md";
         findings.push(Finding::new("errors", "Requests are failing.", &evidence, remedy).critical_if(true));
     }
     if let Some(shares) = shares(traffic, |counts| counts.throttled, THROTTLED_SHARE_MIN) {

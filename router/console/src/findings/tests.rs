@@ -156,7 +156,8 @@ fn a_fully_replicated_cluster_can_be_degraded() {
     assert_eq!(archive(on(999_000, Some("denied".to_owned()))), "archive");
     assert_eq!(kinds(|facts| facts.restorable.handover_count = 1), "archive");
     let aged = |age_ms| {
-        let (id, name) = (TableId(1), "orders".to_owned());
+        let id = TableId(1);
+        let name = "orders".to_owned();
         let table = RestorableTable {
             id,
             name,

@@ -86,7 +86,8 @@ fn insert<T: DeserializeOwned>(
             continue;
         };
         let age_ms = age_ms.saturating_add(delay_ms.unwrap_or(0));
-        let (track, until_ms) = (tracks.entry(source).or_default(), now_ms - bounded(age_ms));
+        let track = tracks.entry(source).or_default();
+        let until_ms = now_ms - bounded(age_ms);
         // A node that was paused stores its copy late.
         if track.get(&sequence).is_none_or(|known| until_ms < known.until_ms) {
             track.insert(sequence, Timed { from_ms: until_ms - bounded(span_ms).max(1), until_ms, figures });

@@ -103,7 +103,8 @@ pub fn rounded(value: f32) -> f64 {
 /// The charts of the last `minutes`, and the latest figures of each node and router.
 pub fn overview(history: &History, minutes: u32, now_ms: i64) -> Value {
     let grid = Grid::new(minutes, now_ms);
-    let (mut points, mut cpu) = (vec![Point::default(); grid.count], SortedMap::new());
+    let mut points = vec![Point::default(); grid.count];
+    let mut cpu = SortedMap::new();
     for (source, track) in &history.summaries {
         for (at, step) in grid.spread(track).iter().enumerate().filter(|(_, step)| !step.is_empty()) {
             step.iter().for_each(|(summary, weight)| points[at].add(summary, *weight));

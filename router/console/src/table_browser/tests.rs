@@ -78,7 +78,8 @@ fn headers(changes: Changes<'_>) -> HeaderMap {
 
 #[tokio::test]
 async fn rejected_requests_never_reach_the_router() {
-    let (fixture, oversized) = (Fixture::new(None), "x".repeat(REQUEST_BYTES_MAX + 1));
+    let fixture = Fixture::new(None);
+    let oversized = "x".repeat(REQUEST_BYTES_MAX + 1);
     let cases: &[(&str, Changes<'_>, u16)] = &[
         ("POST /api/Scan", &[("origin", "http://other.example")], 403),
         ("POST /api/Scan", &[("origin", "http://localhost:3000")], 403),
@@ -105,7 +106,8 @@ async fn rejected_requests_never_reach_the_router() {
 #[tokio::test]
 async fn only_the_access_key_of_the_request_signs_it() {
     let guard: Guard = Arc::new(|visit| visit.credentials.map(drop).ok_or(AccessDenied::Unknown));
-    let (fixture, key) = (Fixture::new(Some(guard)), (CREDENTIALS, "BOB:secret:to%3Aken"));
+    let fixture = Fixture::new(Some(guard));
+    let key = (CREDENTIALS, "BOB:secret:to%3Aken");
     assert_eq!(fixture.send("POST /api/Scan", &[key]).await.status(), 401);
 
     let response = fixture.send("POST /api/Scan", &[PASSWORD, key, ("x-amz-target", "DeleteTable")]).await;

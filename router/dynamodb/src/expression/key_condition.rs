@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn conditions_are_parsed_with_their_placeholders() {
-        let (a, b) = (number(1), number(2));
+        let a = number(1);
+        let b = number(2);
         let text = AttributeValue::S("x".to_owned());
         let on = |name: &str, comparison: KeyComparison| KeyCondition { name: name.to_owned(), comparison };
         let cases = [

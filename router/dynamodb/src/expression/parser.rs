@@ -187,7 +187,8 @@ impl<'a> Parser<'a> {
 
     /// The function that is called here, if one is; nothing is consumed.
     pub fn peek_call(&self) -> Option<&'a str> {
-        let (word, open) = (self.peek()?, self.peek_second()?);
+        let word = self.peek()?;
+        let open = self.peek_second()?;
         (word.kind == Kind::Word && open.text == "(" && !is_logic_keyword(word.text)).then_some(word.text)
     }
 
@@ -311,7 +312,8 @@ pub fn overlap(paths: &[&Path]) -> Option<Fault> {
 
 /// How two paths clash: one is a prefix of the other, or one expects a list where the other expects a map.
 fn clash(one: &Path, two: &Path) -> Option<&'static str> {
-    let (one, two) = (one.steps(), two.steps());
+    let one = one.steps();
+    let two = two.steps();
     let common = one.iter().zip(two).take_while(|(a, b)| a == b).count();
     match (one.get(common), two.get(common)) {
         (None, _) | (_, None) => Some("overlap"),

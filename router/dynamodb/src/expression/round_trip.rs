@@ -243,7 +243,8 @@ impl Value {
                 out.operand(SetOperand::ListAppend(first, second))
             }
             Value::Sum(plus, a, b) => {
-                let (a, b) = (a.compile(out), b.compile(out));
+                let a = a.compile(out);
+                let b = b.compile(out);
                 out.operand(if *plus { SetOperand::Plus(a, b) } else { SetOperand::Minus(a, b) })
             }
         }

@@ -57,7 +57,8 @@ impl SearchCondition {
     fn without_hash(&self, terms: &[Term<'_>], hash: &str) -> Result<Condition, ApiError> {
         let must = |rule: &str| Err(ApiError::validation(format!("{PARAMETER} must {rule}")));
         // For each operand on the stack: whether it tests the HASH attribute, and whether it tests others.
-        let (mut filter, mut stack) = (Condition::default(), Vec::<(bool, bool)>::new());
+        let mut filter = Condition::default();
+        let mut stack = Vec::<(bool, bool)>::new();
         for &step in &self.condition.logic {
             let (has_hash, has_filter, may_have_hash) = if let Logic::Test(at) = step {
                 let term = &terms[usize::from(at)];
@@ -101,7 +102,8 @@ impl<'a> Term<'a> {
         const VALUES: &str = "expression attribute values (:value), not attribute names";
         let function =
             |name| Err(format!("The function is not allowed in a search condition; function: {name}"));
-        let (mut paths, mut values) = (Vec::new(), Vec::new());
+        let mut paths = Vec::new();
+        let mut values = Vec::new();
         let (operator, operands) = match test {
             Test::Exists(path) | Test::NotExists(path) => {
                 paths.push(path);

@@ -47,7 +47,8 @@ pub fn check_updated_types(table: &TableRow, update: &Update) -> Result<(), ApiE
         let attribute = action.path().root();
         let misfits = keys(table).filter(|(_, key)| key.name == attribute && key.key_type.name() != actual);
         if let Some((index, key)) = misfits.min_by_key(|(index, _)| *index) {
-            let (index, attribute) = (index.to_owned(), attribute.to_owned());
+            let index = index.to_owned();
+            let attribute = attribute.to_owned();
             return Err(rejected(&IndexFault::Type { index, attribute, expected: key.key_type, actual }));
         }
     }
@@ -145,11 +146,13 @@ mod tests {
             let body = format!(
                 r#"{{"TableName":"abc","Key":{{"pk":{{"S":"a"}},"sk":{{"N":"1"}}}},"UpdateExpression":"{expression}"{values}}}"#
             );
-            let (table, update) = (indexed_table(), UpdateItem::parse(body.as_bytes()).unwrap().update);
+            let table = indexed_table();
+            let update = UpdateItem::parse(body.as_bytes()).unwrap().update;
             let types = check_updated_types(&table, &update);
             types.and_then(|()| check_updated_values(&table, &update)).map_err(|error| error.message)
         };
-        let (text, number) = (r#"{"S":"x"}"#, r#"{"N":"1"}"#);
+        let text = r#"{"S":"x"}"#;
+        let number = r#"{"N":"1"}"#;
         for (expression, value) in [
             ("SET city = :v, note = :v", text),
             ("SET note = :v", r#"{"S":""}"#),

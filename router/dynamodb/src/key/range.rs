@@ -90,7 +90,8 @@ fn key_part<'q>(source: &Source<'q>, conditions: &'q [KeyCondition]) -> Result<K
             "Invalid KeyConditionExpression: KeyConditionExpressions must only contain one condition per key",
         ));
     }
-    let (partition, sort) = (source.partition(), source.sort());
+    let partition = source.partition();
+    let sort = source.sort();
     if partition.len() > 1 || sort.len() > 1 {
         check_composite(partition, sort, conditions)?;
     } else {
@@ -144,7 +145,8 @@ fn check_composite(
     sort: &[KeyAttribute],
     conditions: &[KeyCondition],
 ) -> Result<(), ApiError> {
-    let (count, most) = (conditions.len(), partition.len() + sort.len());
+    let count = conditions.len();
+    let most = partition.len() + sort.len();
     if count > most {
         return Err(ApiError::validation(format!(
             "The number of query conditions ({count}) exceeds the number of key attributes defined in the schema ({most})"
@@ -215,7 +217,8 @@ impl KeyPart<'_> {
             KeyComparison::Greater(value) => (prefix_end(&at(value)?), end),
             KeyComparison::GreaterOrEqual(value) => (at(value)?, end),
             KeyComparison::Between(low, high) => {
-                let (least, greatest) = (at(low)?, at(high)?);
+                let least = at(low)?;
+                let greatest = at(high)?;
                 if least > greatest {
                     let fault = bounds_out_of_order(low, high);
                     return Err(ApiError::validation(format!("Invalid KeyConditionExpression: {fault}")));
@@ -274,7 +277,8 @@ mod tests {
         let body = format!(
             r#"{{"TableName":"abc","KeyConditionExpression":"{condition}","ExpressionAttributeValues":{values}{more}}}"#
         );
-        let (table, query) = (indexed_table(), Query::parse(body.as_bytes()).map_err(|error| error.message)?);
+        let table = indexed_table();
+        let query = Query::parse(body.as_bytes()).map_err(|error| error.message)?;
         let source = Source::of(&table, &query.page).map_err(|error| error.message)?;
         query_range(&source, &query).map_err(|error| error.message)
     }
@@ -333,10 +337,12 @@ mod tests {
 
     #[test]
     fn a_start_key_of_another_partition_is_refused_by_whether_the_sort_key_has_a_condition() {
-        let (pk, place) = (r#"":p":{"S":"a"}"#, r#"":x":{"S":"x"}"#);
+        let pk = r#"":p":{"S":"a"}"#;
+        let place = r#"":x":{"S":"x"}"#;
         let outside = "The provided starting key is outside query boundaries based on provided conditions";
         let one_row = "The query can return at most one row and cannot be restarted";
-        let (table, index) = (r#""pk":{"S":"b"},"sk":{"N":"1"}"#, r#","IndexName":"byPlace""#);
+        let table = r#""pk":{"S":"b"},"sk":{"N":"1"}"#;
+        let index = r#","IndexName":"byPlace""#;
         let row = format!(r#"{table},"place":{{"S":"x"}}"#);
         for (condition, values, start, index, text) in [
             ("pk = :p", pk.to_owned(), table, "", outside),
@@ -415,7 +421,8 @@ mod tests {
         // city, hall; seat, kind, pk; pk, sk
         let rows: Vec<Vec<KeyValue>> = [(1, 1, "x"), (1, 2, "x"), (1, 2, "y"), (2, 2, "x")]
             .map(|(hall, descriptor, kind)| {
-                let (pk, sk) = (text("a"), number(1));
+                let pk = text("a");
+                let sk = number(1);
                 vec![text("York"), number(hall), number(descriptor), text(kind), pk.clone(), pk, sk]
             })
             .to_vec();
@@ -431,7 +438,8 @@ mod tests {
             read("bySeat", &rows, condition, &format!("{{{}}}", used.join(",")))
         };
         let refused = |text: &str| Err(text.to_owned());
-        let (both, range) = ("city = :c AND hall = :one", "RANGE key attributes");
+        let both = "city = :c AND hall = :one";
+        let range = "RANGE key attributes";
         for (condition, expected) in [
             (both.to_owned(), Ok(vec![0, 1, 2])),
             (format!("{both} AND seat >= :two"), Ok(vec![1, 2])),

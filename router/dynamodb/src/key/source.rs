@@ -81,7 +81,8 @@ pub fn check_not_vector(table: &TableRow, index: Option<&str>, operation: Operat
     if !table.features.global.iter().any(|one| Some(one.name.as_str()) == index && one.is_vector()) {
         return Ok(());
     }
-    let (name, end) = (operation.name(), if operation == Operation::Query { "." } else { "" });
+    let name = operation.name();
+    let end = if operation == Operation::Query { "." } else { "" };
     Err(ApiError::validation(format!("{name} operation not supported on this index type{end}")))
 }
 
@@ -154,7 +155,8 @@ impl<'a> Source<'a> {
 
     /// Decodes a row key into the next page's exclusive start key.
     pub fn start_key_of(&self, key: &[u8]) -> Option<Attributes> {
-        let (attributes, values) = (self.row_attributes(), row_values(key)?);
+        let attributes = self.row_attributes();
+        let values = row_values(key)?;
         let is_whole = attributes.len() == values.len();
         let pairs =
             attributes.iter().zip(&values).map(|(key, value)| (key.name.as_str(), value.to_attribute()));
@@ -330,7 +332,8 @@ pub(crate) mod tests {
     /// A table `abc` with the key pk (S), sk (N), the local index byPlace, and the global ones byCity and bySeat, which has
     /// keys of several attributes.
     pub(crate) fn table() -> TableRow {
-        let (text, number) = (KeyType::S, KeyType::N);
+        let text = KeyType::S;
+        let number = KeyType::N;
         let place = attribute("place", text);
         let by_place = LocalIndex { id: 1, name: "byPlace".into(), sort: place, projection: Held::KeysOnly };
         let city = IndexKey { partition: vec![attribute("city", text)], sort: Vec::new() };

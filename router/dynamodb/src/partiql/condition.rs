@@ -275,7 +275,8 @@ fn call(parser: &mut Parser<'_>, function: &Token<'_>) -> Result<ParsedTerm, Fau
     }
     let mut operands = operands.into_iter();
     let mut next = || operands.next().unwrap_or(Operand::Value(AttributeValue::Null));
-    let (first, second) = (next(), next());
+    let first = next();
+    let second = next();
     Ok(if is_test {
         ParsedTerm::Condition(Where::Test(operators::function(parser, &name, first, second)))
     } else {

@@ -116,7 +116,8 @@ fn of_test(test: &Test, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault> {
     for mut condition in conditions {
         shorten_operands(&mut condition.comparison);
         let is = |key: &&KeyAttribute| key.name == condition.name;
-        let (partition, sort) = (Some(&keys.partition).filter(is), keys.sort.as_ref().filter(is));
+        let partition = Some(&keys.partition).filter(is);
+        let sort = keys.sort.as_ref().filter(is);
         item_ranges.push(match (partition, sort, condition.comparison) {
             (Some(key), _, KeyComparison::Equal(value)) => {
                 check_type(key, [&value; 2])?;

@@ -94,7 +94,8 @@ fn quoted(rest: &str) -> Option<usize> {
 /// The length of `digits [ . digits ] [ e [ + | - ] digits ]`.
 fn number(rest: &str) -> Option<usize> {
     let digits = |from: usize| rest[from..].bytes().take_while(u8::is_ascii_digit).count();
-    let (mut end, mut decimals) = (digits(0), 0);
+    let mut end = digits(0);
+    let mut decimals = 0;
     if rest[end..].starts_with('.') {
         decimals = digits(end + 1);
         end += 1 + decimals;

@@ -317,7 +317,8 @@ impl Statement {
 
     /// Splits the condition into the key and the remaining terms; `None` if the key is incomplete.
     fn keyed(&self, schema: &KeySchema) -> Result<Option<(Attributes, Vec<Where>)>, ApiError> {
-        let (mut key, mut rest) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut rest = Vec::new();
         for term in self.condition.iter().flat_map(Where::terms) {
             match equality(term) {
                 Some(found) if is_key(schema, &found.0) && !key.iter().any(|(name, _)| *name == found.0) => {
@@ -384,6 +385,8 @@ fn read(range: ItemRange, keys: &KeySchema, page: &ReadPage, reverse: bool) -> R
         return Read::Query(Query { page: page.clone(), conditions, reverse, legacy_filter: false });
     }
     let ReadPage { table, consistent, capacity, .. } = page;
-    let (table, consistent, capacity) = (table.clone(), *consistent, *capacity);
+    let table = table.clone();
+    let consistent = *consistent;
+    let capacity = *capacity;
     Read::Get(GetItem { table, key, consistent, capacity, projection: None })
 }

@@ -111,7 +111,8 @@ impl ExecuteStatement {
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
         constraints.check()?;
         let limit = json.limit.and_then(|limit| u32::try_from(limit).ok());
-        let (text, token) = (json.statement.clone().unwrap_or_default(), json.next_token.clone());
+        let text = json.statement.clone().unwrap_or_default();
+        let token = json.next_token.clone();
         let (subject, parameters) = json.read(capacity)?;
         let hash = if subject.statement.is_select() { hash(&text, &parameters) } else { 0 };
         let from = token.map_or(Ok(Position::default()), |token| Position::decode(&token, hash))?;

@@ -148,7 +148,8 @@ mod tests {
     /// Whether a key is before, in or after a range.
     fn locate(key: &str, range: &KeyComparison) -> Ordering {
         let [AttributeValue::S(low), AttributeValue::S(high)] = operands(range) else { unreachable!() };
-        let (low, high) = (low.as_str(), high.as_str());
+        let low = low.as_str();
+        let high = high.as_str();
         let (is_before, is_after) = match range {
             Equal(_) | Between(..) => (key < low, key > high),
             Less(_) => (false, key >= high),

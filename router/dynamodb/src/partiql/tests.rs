@@ -415,7 +415,9 @@ proptest! {
         let program = statement.condition.as_ref().unwrap().to_condition().encode();
         let program = ConditionView::check(&program).unwrap();
         for place in 0..18 {
-            let (pk, sk, x) = (["a", "b", "c"][place % 3], number(place as u64 / 3 % 3 + 1), place as u64 / 9 + 1);
+            let pk = ["a", "b", "c"][place % 3];
+            let sk = number(place as u64 / 3 % 3 + 1);
+            let x = place as u64 / 9 + 1;
             let item = Attributes::from_iter([("pk", text(pk)), ("sk", sk), ("x", number(x))]);
             let stored = encode_item(&item);
             let passes = |filter: &Option<Condition>| filter.as_ref().is_none_or(|filter| {

@@ -117,7 +117,8 @@ fn within(parser: &mut Parser<'_>, levels: usize, path: &ValuePath<'_>) -> Resul
 
 fn constant(parser: &mut Parser<'_>, path: &ValuePath<'_>) -> Result<AttributeValue, Fault> {
     if let Some(function) = parser.peek_call() {
-        let (name, position) = (function.text.to_ascii_lowercase(), parser.position(&function));
+        let name = function.text.to_ascii_lowercase();
+        let position = parser.position(&function);
         return Err(format!("Unsupported data type: {name} under key {path} at {position}"));
     }
     let constants = [
@@ -161,7 +162,8 @@ fn entry(parser: &mut Parser<'_>, levels: usize, path: &ValuePath<'_>) -> Result
 }
 
 fn set(members: Vec<AttributeValue>) -> Result<AttributeValue, Fault> {
-    let (mut texts, mut numbers) = (Vec::new(), Vec::new());
+    let mut texts = Vec::new();
+    let mut numbers = Vec::new();
     for member in members {
         match member {
             AttributeValue::S(text) => texts.push(text),

@@ -120,7 +120,8 @@ pub fn write_backups(out: &mut Vec<u8>, backups: &[BackupDescription<'_>], last:
 }
 
 fn write_source(out: &mut Vec<u8>, region: &str, table: &TableRow) {
-    let (arn, id) = (table_arn(region, &table.name), table_uuid(table));
+    let arn = table_arn(region, &table.name);
+    let id = table_uuid(table);
     for (name, text) in
         [("TableName", table.name.as_str()), ("TableId", id.as_str()), ("TableArn", arn.as_str())]
     {
@@ -250,7 +251,8 @@ mod tests {
     #[test]
     fn a_backup_is_described_with_its_table_as_it_was() {
         let mut table = indexed_table();
-        let (view, made_ms) = (StreamView::NewImage, 5);
+        let view = StreamView::NewImage;
+        let made_ms = 5;
         table.features.stream = Some(Stream { view, since: 1, made_ms, is_on: true });
         table.features.expiry = Some(Expiry { attribute: "until".to_owned() });
         let backup = Backup {

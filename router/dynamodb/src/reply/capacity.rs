@@ -55,7 +55,8 @@ impl CapacityParts {
         if table.features.local.is_empty() && table.features.followed().next().is_none() {
             return parts;
         }
-        let (old, new) = (known(old), known(new));
+        let old = known(old);
+        let new = known(new);
         for index in table.features.followed().filter_map(GlobalIndex::vector) {
             let bytes = index.write_bytes(&table.schema, old.as_ref(), new.as_ref());
             add_to(&mut parts.vector_bytes, &index.name, bytes);
@@ -195,7 +196,8 @@ mod tests {
         };
         let place = r#","place":{"S":"Hull"}"#;
         let note = format!(r#","note":{{"S":"{}"}}"#, "x".repeat(1500));
-        let (city, other) = (r#","city":{"S":"York"}"#, r#","city":{"S":"Hull"}"#);
+        let city = r#","city":{"S":"York"}"#;
+        let other = r#","city":{"S":"Hull"}"#;
         let both = [place, city].concat();
         let cases = [
             (None, Some(String::new()), (None, None)),
@@ -206,12 +208,14 @@ mod tests {
             (Some(format!("{both}{note}")), None, (Some(2), Some(4))),
         ];
         for (old, new, (local, global)) in cases {
-            let (old, new) = (old.map(|more| item(&more)), new.map(|more| item(&more)));
+            let old = old.map(|more| item(&more));
+            let new = new.map(|more| item(&more));
             let used = CapacityParts::of_write(&table, 1, old.as_deref(), new.as_deref());
             let one = |name: &str, half_units: Option<u64>| {
                 half_units.map(|half_units| (name.to_owned(), half_units)).into_iter().collect()
             };
-            let (local, global) = (one("byPlace", local), one("byCity", global));
+            let local = one("byPlace", local);
+            let global = one("byCity", global);
             assert_eq!(used, CapacityParts { local, global, ..CapacityParts::of_table(2) });
         }
     }

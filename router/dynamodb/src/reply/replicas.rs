@@ -47,7 +47,8 @@ pub(super) fn write_strong_replicas(out: &mut Vec<u8>, own: &str, table: &TableR
 }
 
 fn describe(global: &GlobalTableRow, peer: &Member) -> Value {
-    let (template, overrides) = (&global.descriptor.template, &peer.overrides);
+    let template = &global.descriptor.template;
+    let overrides = &peer.overrides;
     let provisioned = |units: u64| json!({ "ReadCapacityUnits": units });
     let index = |name: &String| {
         let units = overrides.index_read_units.iter().find(|(index, _)| index == name);

@@ -258,7 +258,8 @@ mod tests {
         let table = table(view);
         let item = |more: &str| attributes(&format!(r#"{{"pk":{{"S":"a"}},"sk":{{"N":"1"}}{more}}}"#));
         let key = encode_item_key(&table.schema, &item("")).unwrap();
-        let (old, new) = (old.map(|more| encode_item(&item(more))), new.map(|more| encode_item(&item(more))));
+        let old = old.map(|more| encode_item(&item(more)));
+        let new = new.map(|more| encode_item(&item(more)));
         let change = Change {
             cause,
             stream: 1,
@@ -273,7 +274,8 @@ mod tests {
         let timestamp = Timestamp(CREATED_MS * 1_000_000);
         stamp_item(&mut image, StoredHeader { item_bytes: 0, timestamp, slot: Slot(7) });
         let turn = FeedPosition { slot: Slot(7), ordinal: 1 };
-        let (region, partition) = ("eu-west-1", PartitionId(3));
+        let region = "eu-west-1";
+        let partition = PartitionId(3);
         let page = StreamRecords { region, table: &table, partition, records: &[(turn, image)], next: None };
         written(|out| write_records(out, &page, |_| String::new()).unwrap())["Records"][0].take()
     }
@@ -301,7 +303,8 @@ mod tests {
         };
         let records: Vec<_> =
             (0..count).map(|ordinal| (FeedPosition { slot: Slot(7), ordinal }, change.encode())).collect();
-        let (region, partition) = ("eu-west-1", PartitionId(3));
+        let region = "eu-west-1";
+        let partition = PartitionId(3);
         let page = StreamRecords { region, table: &table, partition, records: &records, next: None };
         let found = written(|out| write_records(out, &page, |next| next.ordinal.to_string()).unwrap());
         let size = |record: &Value| record["dynamodb"]["SizeBytes"].as_u64().unwrap();
@@ -384,10 +387,8 @@ mod tests {
         let arn = "arn:aws:dynamodb:eu-west-1:000000000000:table/abc/stream/2026-01-02T03:04:05.678";
         assert_eq!((&found["StreamArn"], &found["StreamStatus"]), (&json!(arn), &json!("ENABLED")));
         assert_eq!(found["KeySchema"][1]["AttributeName"], "sk");
-        let (first, second) = (
-            "shardId-00000000000000000005-000000000000000a",
-            "shardId-00000000000000000005-000000000000000b",
-        );
+        let first = "shardId-00000000000000000005-000000000000000a";
+        let second = "shardId-00000000000000000005-000000000000000b";
         let [one, two, three] = [
             "100000000000000000000000065536",
             "100000000000000000000000131072",

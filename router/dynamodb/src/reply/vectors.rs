@@ -38,7 +38,8 @@ pub(super) fn begin_vector_index(out: &mut Vec<u8>, index: &VectorIndex) {
     begin_index(out, &index.name);
     out.extend_from_slice(b",\"VectorAttribute\":{\"AttributeName\":");
     write_string(out, &index.attribute);
-    let (dimensions, distance) = (index.dimensions, index.distance.name());
+    let dimensions = index.dimensions;
+    let distance = index.distance.name();
     push(out, format_args!("}},\"Dimensions\":{dimensions},\"DistanceFunction\":\"{distance}\""));
     if index.search_schema().next().is_some() {
         member(out, "SearchSchema");

@@ -48,7 +48,8 @@ impl UpdateContinuousBackups {
         let mut constraints = Constraints::default();
         let table = constraints.name_of_table(json.table_name)?;
         let path = "pointInTimeRecoverySpecification";
-        let (mut is_on, mut days) = (false, None);
+        let mut is_on = false;
+        let mut days = None;
         if let Some(spec) = constraints.required(path, json.point_in_time_recovery_specification) {
             let (least, most) = DAYS.into_inner();
             let member = format!("{path}.recoveryPeriodInDays");
@@ -220,10 +221,8 @@ mod tests {
         let spec = |specification: &str| {
             format!(r#"{{"TableName":"orders","PointInTimeRecoverySpecification":{specification}}}"#)
         };
-        let (zero, off) = (
-            spec(r#"{"RecoveryPeriodInDays":0}"#),
-            spec(r#"{"PointInTimeRecoveryEnabled":false,"RecoveryPeriodInDays":7}"#),
-        );
+        let zero = spec(r#"{"RecoveryPeriodInDays":0}"#);
+        let off = spec(r#"{"PointInTimeRecoveryEnabled":false,"RecoveryPeriodInDays":7}"#);
         check(
             UpdateContinuousBackups::parse,
             &[
@@ -244,16 +243,14 @@ mod tests {
     #[test]
     fn backup_name_is_validated() {
         let value = |value: &str| format!("1 validation error detected: Value {value} at 'backupName' ");
-        let (none, short, odd) = (
-            format!("{}{NOT_NULL}", value("null")),
-            format!(
-                "{}failed to satisfy constraint: Member must have length greater than or equal to 3",
-                value("'ab'")
-            ),
-            format!(
-                "{}failed to satisfy constraint: Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+",
-                value("'a b'")
-            ),
+        let none = format!("{}{NOT_NULL}", value("null"));
+        let short = format!(
+            "{}failed to satisfy constraint: Member must have length greater than or equal to 3",
+            value("'ab'")
+        );
+        let odd = format!(
+            "{}failed to satisfy constraint: Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+",
+            value("'a b'")
         );
         check(
             CreateBackup::parse,

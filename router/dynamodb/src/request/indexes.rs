@@ -204,7 +204,8 @@ impl RequestedIndexes<'_> {
         is_provisioned: bool,
     ) -> Result<NewIndexes, ApiError> {
         let mut new = NewIndexes::default();
-        let (local, global) = (self.local.unwrap_or_default(), self.global.unwrap_or_default());
+        let local = self.local.unwrap_or_default();
+        let global = self.global.unwrap_or_default();
         if !local.is_empty() && table.sort.is_none() {
             return Err(ApiError::invalid_values(
                 "Table KeySchema does not have a range key, which is required when specifying a LocalSecondaryIndex",
@@ -219,7 +220,8 @@ impl RequestedIndexes<'_> {
             )));
         }
         for spec in global {
-            let (index, name) = (spec.global(definitions)?, spec.name());
+            let index = spec.global(definitions)?;
+            let name = spec.name();
             match (is_provisioned, spec.throughput()?) {
                 (true, None) => {
                     return Err(ApiError::invalid_values(format_args!(

@@ -165,7 +165,9 @@ mod tests {
 
     #[test]
     fn no_changed_byte_makes_the_parsers_disagree() {
-        let (one, two, delete) = (put(ONE), put(TWO), r#"{"DeleteRequest":{"Key":{"a":{"S":"a"}}}}"#);
+        let one = put(ONE);
+        let two = put(TWO);
+        let delete = r#"{"DeleteRequest":{"Key":{"a":{"S":"a"}}}}"#;
         let batch = format!(r#"{{"RequestItems":{{"ddd":[{one},{delete},{two}],"add":[{two}]}},"x":1}}"#);
         let transaction = format!(
             r#"{{"TransactItems":[{{"Put":{{"Item":{ONE},"TableName":"abc","ConditionExpression":"a<b"}}}},

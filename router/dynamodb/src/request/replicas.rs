@@ -117,7 +117,8 @@ impl ActionJson {
             let member = format!("{path}.provisionedThroughputOverride.readCapacityUnits");
             constraints.within(&member, reads.and_then(|reads| reads.read_capacity_units), 1, UNITS_MAX);
         };
-        let (mut constraints, member) = (Constraints::default(), |name: &str| format!("{path}.{name}"));
+        let mut constraints = Constraints::default();
+        let member = |name: &str| format!("{path}.{name}");
         let region = constraints.required(&member("regionName"), self.region_name.as_deref());
         constraints.length_unquoted(&member("regionName"), region, 1..=REGION_CHARACTERS_MAX);
         constraints.length_unquoted(&member("kMSMasterKeyId"), self.key.as_deref(), 0..=KEY_CHARACTERS_MAX);
@@ -192,7 +193,8 @@ mod tests {
             { "Update": { "RegionName": "b", "OnDemandThroughputOverride": { "MaxReadRequestUnits": -1 } } },
         ]);
         let parsed = parse(&updates, json!({ "TableClass": "STANDARD" })).unwrap().replicas;
-        let (a, b) = (&parsed[0].overrides, &parsed[1].overrides);
+        let a = &parsed[0].overrides;
+        let b = &parsed[1].overrides;
         assert_eq!((a.read_units, &a.index_read_units), (Some(0), &vec![("by-day".to_owned(), 7)]));
         assert_eq!((b.read_units, b.on_demand_read_units_max), (None, Some(0)));
         let create = json!([{ "Create": { "RegionName": "a", "GlobalSecondaryIndexes": [{ "IndexName": "by-day" }] } }]);
@@ -204,7 +206,8 @@ mod tests {
     fn invalid_requests_name_their_fault() {
         let one = |action: &str| json!({ action: { "RegionName": "a" } });
         let with = |name: &str, value: Value| json!([{ "Create": { "RegionName": "a", name: value } }]);
-        let (create, none) = (|| json!([one("Create")]), || json!({}));
+        let create = || json!([one("Create")]);
+        let none = || json!({});
         for (updates, others, text) in [
             (json!([{}]), none(), "no actions specified"),
             (json!([{ "Delete": {} }]), none(), "'replicaUpdates.1.member.delete.regionName'"),

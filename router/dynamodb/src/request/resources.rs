@@ -184,7 +184,8 @@ mod tests {
         let body =
             |tags: &str| format!(r#"{{"ResourceArn":"arn:aws:dynamodb:r:0:table/abc","Tags":{tags}}}"#);
         let tag = |key: &str, value: &str| format!(r#"[{{"Key":"{key}","Value":"{value}"}}]"#);
-        let (long_key, long_value) = ("k".repeat(129), "v".repeat(257));
+        let long_key = "k".repeat(129);
+        let long_value = "v".repeat(257);
         let many = |count: usize| {
             let tags: Vec<_> = (0..count).map(|n| format!(r#"{{"Key":"k{n}","Value":""}}"#)).collect();
             format!("[{}]", tags.join(","))

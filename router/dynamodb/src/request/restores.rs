@@ -85,7 +85,8 @@ impl RestoreTableToPointInTime {
     pub fn parse(body: &[u8]) -> Outcome<RestoreTableToPointInTime> {
         let json: RestoreJson = decode(body)?;
         let mut constraints = Constraints::default();
-        let (name, arn) = (json.source_table_name.clone(), json.source_table_arn.clone());
+        let name = json.source_table_name.clone();
+        let arn = json.source_table_arn.clone();
         let is_named_twice = name.is_some() && arn.is_some();
         let source = constraints.name_of_table_at("sourceTableName", name.or(arn))?;
         let target = json.check(&mut constraints)?;
@@ -131,8 +132,8 @@ impl RestoreJson {
         check_units_at(constraints, "provisionedThroughputOverride", throughput);
         constraints.one_of("billingModeOverride", self.billing_mode_override.as_deref(), &BILLING_MODES);
         let target = constraints.name_of_table_at("targetTableName", self.target_table_name.clone())?;
-        let (global, local) =
-            (self.global_secondary_index_override.as_deref(), self.local_secondary_index_override.as_deref());
+        let global = self.global_secondary_index_override.as_deref();
+        let local = self.local_secondary_index_override.as_deref();
         check_kept(constraints, global, local);
         check_vectors(
             constraints,

@@ -85,15 +85,18 @@ impl SearchVectors {
         });
         let vector = components.collect::<Option<_>>().ok_or_else(|| ApiError::validation(INVALID_VECTOR))?;
 
-        let (condition, projection) = (json.search_condition_expression, json.projection_expression);
-        let (names, values) = (json.expression_attribute_names, json.expression_attribute_values);
+        let condition = json.search_condition_expression;
+        let projection = json.projection_expression;
+        let names = json.expression_attribute_names;
+        let values = json.expression_attribute_values;
         let values =
             values.map(|values| values.into_iter().map(|(key, value)| (key, value.0)).collect_by_insert());
         let placeholders = Placeholders::new(names, values, condition.is_some() || projection.is_some(), "")?;
         let condition = condition.map(|source| SearchCondition::parse(&source, &placeholders)).transpose()?;
         let projection = projection.map(|source| parse_projection(&source, &placeholders)).transpose()?;
         placeholders.check_used()?;
-        let (index, condition) = (json.index_name.unwrap_or_default(), condition.unwrap_or_default());
+        let index = json.index_name.unwrap_or_default();
+        let condition = condition.unwrap_or_default();
         Ok(SearchVectors { table, index, vector, top_k: top_k as u32, condition, projection, capacity })
     }
 
@@ -105,7 +108,8 @@ impl SearchVectors {
         let name = &self.index;
         let found = table.features.vectors().find(|(index, _)| index.name == *name);
         let (index, definition) = found.ok_or_else(|| no_such_index(name))?;
-        let (actual, expected) = (self.vector.len(), definition.dimensions);
+        let actual = self.vector.len();
+        let expected = definition.dimensions;
         match index.status {
             IndexStatus::Creating | IndexStatus::Deleting => Err(no_such_index(name)),
             IndexStatus::Backfilling => {

@@ -65,7 +65,10 @@ impl SimpleParser {
             return None;
         }
         let mut json = Scanner::new(std::str::from_utf8(body).ok()?);
-        let (mut table, mut item_span, mut consistent, mut capacity) = (None, None, None, None);
+        let mut table = None;
+        let mut item_span = None;
+        let mut consistent = None;
+        let mut capacity = None;
         let mut has_more = false;
         self.item.begin(body.len());
         json.sequence(*b"{}", |json| match (json.member()?, is_get) {
@@ -133,7 +136,8 @@ impl SimpleParser {
                 self.item.close_sorted(map, Kind::Map)?;
             }
             "L" => {
-                let (list, levels) = (self.item.open(), levels.checked_sub(1)?);
+                let list = self.item.open();
+                let levels = levels.checked_sub(1)?;
                 json.sequence(*b"[]", |json| self.value(json, levels))?;
                 self.item.close(list, Kind::List);
             }

@@ -234,7 +234,8 @@ impl GetShardIterator {
         const TYPES: [&str; 5] =
             ["AFTER_SEQUENCE_NUMBER", "AT_SEQUENCE_NUMBER", "AT_TIMESTAMP", "LATEST", "TRIM_HORIZON"];
         let json: IteratorJson = decode(body)?;
-        let (mut constraints, number) = (Constraints::default(), json.sequence_number.as_deref());
+        let mut constraints = Constraints::default();
+        let number = json.sequence_number.as_deref();
         constraints.length_unquoted("sequenceNumber", number, SEQUENCE_DIGITS);
         constraints.length_unquoted("shardId", json.shard_id.as_deref(), SHARD_CHARACTERS);
         let shard = constraints.required("shardId", json.shard_id);

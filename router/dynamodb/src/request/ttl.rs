@@ -42,7 +42,8 @@ impl UpdateTimeToLive {
         let mut constraints = Constraints::default();
         let table = constraints.name_of_table(json.table_name)?;
         let path = "timeToLiveSpecification";
-        let (mut attribute, mut is_on) = (String::new(), false);
+        let mut attribute = String::new();
+        let mut is_on = false;
         if let Some(spec) = constraints.required(path, json.time_to_live_specification) {
             let member = format!("{path}.attributeName");
             is_on = constraints.required(&format!("{path}.enabled"), spec.enabled).unwrap_or_default();

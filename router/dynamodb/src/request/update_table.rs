@@ -98,8 +98,8 @@ impl UpdateTable {
             json.global_table_settings_replication_mode.is_some(),
         )])?;
         let deletion_protection = json.deletion_protection_enabled;
-        let (on_demand, warm) =
-            (json.on_demand_throughput.unwrap_or_default(), json.warm_throughput.unwrap_or_default());
+        let on_demand = json.on_demand_throughput.unwrap_or_default();
+        let warm = json.warm_throughput.unwrap_or_default();
         let encryption = SseSpecification::parse(json.encryption.as_ref())?;
         let request = UpdateTable {
             table,

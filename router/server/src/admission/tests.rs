@@ -277,7 +277,8 @@ fn goodput_holds_if_a_proxy_hides_that_clients_give_up() {
             }
             simulation.advance(now_us);
         }
-        let (succeeded, capacity) = (simulation.succeeded, 3 * LOAD_US / TICK_US / service_ticks);
+        let succeeded = simulation.succeeded;
+        let capacity = 3 * LOAD_US / TICK_US / service_ticks;
         assert!(succeeded >= capacity * 8 / 10, "{service_ticks} ticks each: {succeeded} of {capacity}");
     }
 }
@@ -317,7 +318,8 @@ fn one_impatient_client_does_not_get_the_others_rejected() {
 
 #[tokio::test]
 async fn requests_that_end_in_a_client_error_overload_their_queue_too() {
-    let (admission, body) = (Admission::new(), Bytes::from_static(b"{}"));
+    let admission = Admission::new();
+    let body = Bytes::from_static(b"{}");
     let classify = || admission.classify(Scan, &body, || 0).unwrap().unwrap();
     let _running = classify().join(0);
     let (finish, finished) = tokio::sync::oneshot::channel();
@@ -355,7 +357,8 @@ fn a_fixed_number_of_writers_is_slowed_and_not_rejected() {
 
 #[tokio::test]
 async fn a_request_that_waits_for_a_partition_returns_its_credit() {
-    let (admission, body) = (Admission::new(), Bytes::from_static(b"{}"));
+    let admission = Admission::new();
+    let body = Bytes::from_static(b"{}");
     let classify = || admission.classify(Scan, &body, || 0).unwrap().unwrap();
     let _first = classify().join(0);
     let mut stuck =
@@ -373,7 +376,8 @@ async fn a_request_that_waits_for_a_partition_returns_its_credit() {
 fn requests_stop_waiting_when_their_kind_turns_out_to_be_cheap() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let _entered = runtime.enter();
-    let (admission, body) = (Admission::new(), Bytes::from_static(b"{}"));
+    let admission = Admission::new();
+    let body = Bytes::from_static(b"{}");
     let classify = || admission.classify(Query, &body, || 0).unwrap().unwrap();
     let _unmeasured = [classify().join(0), classify().join(0)];
     let mut waiting =

@@ -72,11 +72,13 @@ pub(super) fn run_server<Run: Future>(
         let (drained, _all_drained) = tokio::sync::mpsc::channel(1);
         let ended = Rc::new(RefCell::new(Vec::new()));
         let accepting = {
-            let (answerer, ended) = (answerer.clone(), ended.clone());
+            let answerer = answerer.clone();
+            let ended = ended.clone();
             async move {
                 loop {
                     let (stream, _) = listener.accept().await.unwrap();
-                    let (answerer, slots) = (answerer.clone(), slots.clone());
+                    let answerer = answerer.clone();
+                    let slots = slots.clone();
                     let serving =
                         serve(stream, https.clone(), answerer, slots, stopped.clone(), drained.clone());
                     ended.borrow_mut().push(tokio::task::spawn_local(serving));
@@ -219,7 +221,8 @@ fn a_head_that_is_too_long_is_answered_with_431() {
 #[test]
 fn requests_are_answered_over_tls() {
     let pem = pem();
-    let (https, connector) = (Https::new(&pem, PROTOCOLS).unwrap(), connector(&pem));
+    let https = Https::new(&pem, PROTOCOLS).unwrap();
+    let connector = connector(&pem);
     let ended = counted(Some(https), 3, |address| async move {
         let stream = TcpStream::connect(address).await.unwrap();
         let mut stream = connector.connect("localhost".try_into().unwrap(), stream).await.unwrap();

@@ -45,7 +45,8 @@ pub async fn describe_kinesis(call: &Call<'_>) -> Result<ApiResponse, ApiError> 
 /// DescribeTableReplicaAutoScaling: no replica has auto scaling settings.
 pub async fn describe_auto_scaling(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let table = named_row(call.client, &call.read(DescribeFeature::parse).await?.table).await?;
-    let (disabled, mut replicas) = (json!({ "AutoScalingDisabled": true }), Vec::new());
+    let disabled = json!({ "AutoScalingDisabled": true });
+    let mut replicas = Vec::new();
     if let Some(row) = super::replicas::of_table(call, &table.name).await? {
         replicas.extend(row.descriptor.members.iter().map(|member| {
             json!({

@@ -156,7 +156,9 @@ impl Call<'_> {
         if self.is_restore_allowed(signer.principal(), policies, &actions) {
             return Ok(());
         }
-        let (mut tables, mut resolved, now_s) = (HashMap::new(), Ok(()), now_s());
+        let mut tables = HashMap::new();
+        let mut resolved = Ok(());
+        let now_s = now_s();
         for mut action in actions {
             if let Some(iterator) = action.iterator() {
                 match self.open_iterator(iterator).await? {
@@ -185,8 +187,10 @@ impl Call<'_> {
     }
 
     fn decide(&self, signer: &Signer, policies: &Policies, action: &IamAction<'_>) -> Result<(), ApiError> {
-        let (user, name, resource, context) =
-            (signer.principal(), action.name, action.resource(), Some(&action.context));
+        let user = signer.principal();
+        let name = action.name;
+        let resource = action.resource();
+        let context = Some(&action.context);
         let table = resource.table();
         let reason = match policies.decide(user, name, resource, context) {
             Decision::Allow => return Ok(()),

@@ -124,7 +124,8 @@ async fn write_all(call: &Call<'_>) -> Result<ApiResponse, BatchError> {
     let count = keys.iter().map(Vec::len).sum();
     let mut items = Vec::with_capacity(count);
     for (at, (_, of_table)) in request.writes.iter().enumerate() {
-        let (client, table) = (&clients[at], &tables[at]);
+        let client = &clients[at];
+        let table = &tables[at];
         for (write, key) in of_table.iter().zip(&keys[at]) {
             let options = WriteOptions {
                 return_old: wanted_for(request.capacity, table),
@@ -192,7 +193,9 @@ struct TableResult {
 }
 
 fn answer_writes(request: &BatchWriteItem, results: Vec<TableResult>) -> ApiResponse {
-    let (mut unprocessed, mut collections, mut units) = (Vec::new(), Vec::new(), Vec::new());
+    let mut unprocessed = Vec::new();
+    let mut collections = Vec::new();
+    let mut units = Vec::new();
     for ((name, writes), result) in request.writes.iter().zip(results) {
         let name = name.as_given();
         if !result.unprocessed.is_empty() {
@@ -398,7 +401,8 @@ pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     }
     check_distinct(wanted.iter().map(|wanted| (&wanted.opened.table, wanted.keys.iter())))?;
     let mut outcomes = read_all(call, &wanted, BATCH_GET_BYTES_MAX).await.into_iter();
-    let (mut bytes, mut progress) = (0, Progress::default());
+    let mut bytes = 0;
+    let mut progress = Progress::default();
     let mut found = Vec::with_capacity(wanted.len());
     for &TableKeys { ref opened, ref keys, consistent, .. } in &wanted {
         let mut got =
@@ -459,7 +463,8 @@ pub(super) async fn read_all(
         selections.map(|needed| [needed.clone().up_to(share).encode(), needed.encode()]).collect();
     let read = |number: usize, round: usize| {
         let (at, key) = keys[number];
-        let (OpenTable { client, table }, consistent) = (&tables[at].opened, tables[at].consistent);
+        let OpenTable { client, table } = &tables[at].opened;
+        let consistent = tables[at].consistent;
         let is_withheld = call.withholds(number, keys.len());
         let selection = &selections[at][round];
         let reading = async move {
@@ -472,7 +477,8 @@ pub(super) async fn read_all(
         call.throughput.read(table, call.began, consistent, reading, charged)
     };
     let mut outcomes = all((0..keys.len()).map(|number| read(number, 0))).await;
-    let (mut bytes, mut large) = (0, Vec::new());
+    let mut bytes = 0;
+    let mut large = Vec::new();
     for (number, outcome) in outcomes.iter().enumerate() {
         if let Ok(item) = outcome
             && bytes + item_bytes(item) <= bytes_max
@@ -502,7 +508,8 @@ mod tests {
 
     fn outcome(outcomes: Vec<Outcome>) -> Result<usize, ErrorKind> {
         let table = table(None);
-        let (mut progress, mut left) = (Progress::default(), 0);
+        let mut progress = Progress::default();
+        let mut left = 0;
         for outcome in outcomes {
             left += usize::from(progress.take(&table, outcome).map_err(|error| error.kind)?.is_none());
         }

@@ -82,7 +82,8 @@ pub async fn store(
     if *key == key_of(call, table).await? {
         return Ok(());
     }
-    let (name, value) = (table_security_name(table.id, SSE_ROW), key.clone().map(String::into_bytes));
+    let name = table_security_name(table.id, SSE_ROW);
+    let value = key.clone().map(String::into_bytes);
     match call.client.change_security(&name, value, None).await {
         // During an upgrade there are no security rows yet, and the setting is ignored as before.
         Err(Error::Invalid { .. } | Error::Unsupported { .. }) if call.accept_without_effect => Ok(()),
@@ -106,7 +107,8 @@ mod tests {
         let rejection = |is_encrypted, failure: Option<&str>| {
             let archive =
                 ArchiveKeyState { is_encrypted, failure: failure.map(str::to_owned), ..Default::default() };
-            let (node, archive) = (Some(NodeKeyState::default()), Some(archive));
+            let node = Some(NodeKeyState::default());
+            let archive = Some(archive);
             check_cluster(&EncryptionState { node, members: vec![(1, true)], archive })
                 .err()
                 .map(|error| error.kind)

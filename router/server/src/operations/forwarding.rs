@@ -31,7 +31,8 @@ const ERRORS: [ErrorKind; 11] = [
 
 /// Runs such an operation in the region that it is meant for.
 pub(super) async fn route(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let (region, rows) = (call.region, call.client.known_security());
+    let region = call.region;
+    let rows = call.client.known_security();
     let scope = Scope::from_rows(&rows);
     if !scope.is_peer(region) {
         return local(call).await;
@@ -42,7 +43,8 @@ pub(super) async fn route(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     }
     let Some(table) = shared_table(call, region).await? else { return Err(misdirected(&scope, region, "")) };
     let user = call.caller.signer.as_ref().map(|signer| signer.user.to_string());
-    let (operation, body) = (call.operation.name().to_owned(), call.body.to_vec());
+    let operation = call.operation.name().to_owned();
+    let body = call.body.to_vec();
     let request = ForwardCall { id: 0, region: region.to_owned(), table, user, operation, body };
     call.subject.is_forwarded.set(true);
     match forwarded_calls::forward(call.client, request).await.map_err(api_error)? {

@@ -65,7 +65,8 @@ async fn respond_get(
     request: request::GetItem,
     GetResult { item, used }: GetResult,
 ) -> Result<ApiResponse, ApiError> {
-    let (stored_bytes, work_bytes) = (item.as_ref().map_or(0, Bytes::len), json_bytes(&item));
+    let stored_bytes = item.as_ref().map_or(0, Bytes::len);
+    let work_bytes = json_bytes(&item);
     let answer = move || {
         let mut out = Vec::with_capacity(2 * stored_bytes + 64);
         reply::write_get(&mut out, &request, item.as_deref(), &used).map_err(malformed)?;
@@ -251,7 +252,8 @@ pub(super) async fn write_capacity(
             // Each index has its own projection of both items.
             let work_bytes =
                 index_count(table) * items.iter().flatten().map(|item| item.len()).sum::<usize>();
-            let (table, [old, new]) = (table.clone(), items.map(|item| item.map(<[u8]>::to_vec)));
+            let table = table.clone();
+            let [old, new] = items.map(|item| item.map(<[u8]>::to_vec));
             sized(work_bytes, move || CapacityParts::of_write(&table, bytes, old.as_deref(), new.as_deref()))
                 .await
         }
@@ -302,7 +304,9 @@ async fn answer(
     };
     let request = WriteRequest { table: request.table.clone(), condition: None, ..*request };
     let answer = move || {
-        let (old, new, collection) = (old.as_deref(), new.as_deref(), collection.as_ref());
+        let old = old.as_deref();
+        let new = new.as_deref();
+        let collection = collection.as_ref();
         let mut out = Vec::with_capacity(64);
         let written = WriteResult { old, new, named: named.as_ref(), used: &used, collection };
         reply::write_mutation(&mut out, &request, &written).map_err(malformed)?;

@@ -87,7 +87,8 @@ async fn select(
     let Selected { items, next, used, .. } = read(call, &opened, &selection, request).await?;
     let bytes = call.body.len() + selection.passes() * json_bytes(&items);
     let next = next.map(|position| (request.next_token(&position), position));
-    let (shown, capacity) = (statement.shown(), options.capacity);
+    let shown = statement.shown();
+    let capacity = options.capacity;
     let tables = [(statement.table.to_string(), used)];
     let answer = move |selection: &Selection| {
         let items = selection.keep(items).map_err(malformed)?;
@@ -119,7 +120,8 @@ async fn read(
     request: &ExecuteStatement,
 ) -> Result<Selected, ApiError> {
     let mut selected = Selected::default();
-    let (mut left, mut start) = (request.limit, request.from.start.clone());
+    let mut left = request.limit;
+    let mut start = request.from.start.clone();
     let mut items = VecDeque::new();
     for number in request.from.read..selection.reads.len() {
         let read = selection.sized(call.body.len(), move |selection| selection.read(number)).await;
@@ -256,7 +258,8 @@ async fn plan(
 ) -> Result<Planned, ApiError> {
     let subject = subject.map_err(ApiError::clone)?;
     let OpenTable { client, table } = open(call, subject).await?;
-    let (row, operation) = (table.clone(), call.operation);
+    let row = table.clone();
+    let operation = call.operation;
     let action = subject.with(move |RequestedStatement { statement, options }| {
         if statement.is_select() {
             statement.get(&row, *options, operation).map(Action::Get)
@@ -303,7 +306,8 @@ pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let name = xxh3_128(call.body);
     let each = planned.into_iter().zip(&statements).enumerate();
     let each = each.map(|(number, (planned, subject))| run_one(call, planned, *subject, (name, number)));
-    let (mut done, mut used) = (Vec::with_capacity(statements.len()), Vec::new());
+    let mut done = Vec::with_capacity(statements.len());
+    let mut used = Vec::new();
     for (one, parts) in all(each).await {
         if let (Some(table), Some(parts)) = (&one.table, parts) {
             add(&mut used, table, parts);
@@ -345,7 +349,9 @@ fn unsettled<'a>(
 
 /// Checks that the statements all read or all write, on distinct items.
 fn check_batch<'a>(planned: impl Iterator<Item = &'a Planned>) -> Result<(), ApiError> {
-    let (mut items, mut reads, mut writes) = (HashSet::new(), false, false);
+    let mut items = HashSet::new();
+    let mut reads = false;
+    let mut writes = false;
     let mut is_twice = false;
     for one in planned {
         match one.action {
@@ -405,7 +411,9 @@ pub async fn execute_transaction(call: &Call<'_>) -> Result<ApiResponse, ApiErro
         request.statements.into_iter().map(|statement| Shared::new(statement, call.body.len())).collect();
     let statements: Vec<_> = shared.iter().map(Ok).collect();
     let planned = plan_all(call, &statements).await;
-    let (mut gets, mut actions, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
+    let mut gets = Vec::new();
+    let mut actions = Vec::new();
+    let mut reasons = Vec::new();
     for (number, (planned, subject)) in planned.into_iter().zip(&shared).enumerate() {
         let reason = match planned.map(|planned| planned.action) {
             Ok(Action::Get(get)) => {
@@ -453,7 +461,8 @@ mod tests {
 
     /// The berths that a SELECT finds, page by page.
     async fn berths(client: &Client, rest: &str) -> Vec<u32> {
-        let (mut found, mut token) = (Vec::new(), String::new());
+        let mut found = Vec::new();
+        let mut token = String::new();
         for _ in 0..20 {
             let page =
                 execute(client, &format!("\"SELECT berth FROM ports{rest}\",\"Limit\":2{token}")).await;
@@ -477,7 +486,8 @@ mod tests {
             .await
             .unwrap();
         for berth in 1..=25 {
-            let (depth, log) = (berth % 2, "x".repeat(if berth <= 6 { 300_000 } else { 1 }));
+            let depth = berth % 2;
+            let log = "x".repeat(if berth <= 6 { 300_000 } else { 1 });
             let item =
                 format!(r#"{{"berth":{{"N":"{berth}"}},"depth":{{"N":"{depth}"}},"log":{{"S":"{log}"}}}}"#);
             let put = format!(r#"{{"TableName":"ports","Item":{item}}}"#);

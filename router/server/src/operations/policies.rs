@@ -158,7 +158,9 @@ fn check_own_access(
     confirms_lockout: bool,
 ) -> Result<(), ApiError> {
     let Scope::Resource(resource) = holder.scope() else { return Ok(()) };
-    let (put, table, context) = (Operation::PutResourcePolicy.name(), resource.table(), call.context());
+    let put = Operation::PutResourcePolicy.name();
+    let table = resource.table();
+    let context = call.context();
     let signer = call.caller.signer.as_ref();
     let user = signer.map(|signer| signer.principal()).unwrap_or_default();
     let has = |needed, shows| {

@@ -83,7 +83,8 @@ fn check_overrides(
         });
         changed.unwrap_or_else(|| shared.indexes.iter().any(|(known, _)| known == name))
     };
-    let (table, indexes) = (global.name(), &overrides.index_read_units);
+    let table = global.name();
+    let indexes = &overrides.index_read_units;
     let sets_units = overrides.read_units > Some(0) || indexes.iter().any(|(_, units)| *units > 0);
     let text = if sets_units && !is_provisioned {
         format!("ProvisionedThroughputOverride requires that table {table} is PROVISIONED")

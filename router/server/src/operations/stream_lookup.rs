@@ -82,14 +82,16 @@ impl Call<'_> {
             Err(error) => return Err(error),
         };
         let is_it = |retired: &RetiredStream| is_wanted(&retired.table, &retired.stream);
-        let (prefix, known) = (retired_prefix(name), self.client.known_security());
+        let prefix = retired_prefix(name);
+        let known = self.client.known_security();
         let cached = unexpired(known.with_prefix(&prefix)).find(is_it);
         let retired = match cached {
             Some(retired) => Some(retired),
             None => self.retired_streams(&prefix).await?.into_iter().find(is_it),
         };
         let Some(RetiredStream { table, stream, .. }) = retired else { return Ok(None) };
-        let (client, mut source) = (self.client.for_one_request(), table.clone());
+        let client = self.client.for_one_request();
+        let mut source = table.clone();
         if live != Some(table.id) {
             match client.open_table(&remnant_name(&table), &hint).await {
                 Ok((_, remnant)) => source.name.clone_from(&remnant.name),

@@ -234,7 +234,9 @@ async fn records_at(call: &Call<'_>, iterator: ShardIterator, limit: u32) -> Res
     if iterator.is_exact && iterator.from < page.oldest {
         return Err(trimmed());
     }
-    let (region, partition, made_ms) = (call.region.to_owned(), iterator.partition, now_ms());
+    let region = call.region.to_owned();
+    let partition = iterator.partition;
+    let made_ms = now_ms();
     // From here on, a reader that falls behind the trim point must get an error.
     let iterator_at =
         move |from: FeedPosition| ShardIterator { from, is_exact: true, made_ms, ..iterator }.encode();
@@ -337,7 +339,8 @@ mod tests {
 
     /// A cluster and a counter of its shard listing requests.
     async fn counting() -> (Cluster, Arc<AtomicUsize>) {
-        let (cluster, calls) = (Cluster::start().await, Arc::<AtomicUsize>::default());
+        let cluster = Cluster::start().await;
+        let calls = Arc::<AtomicUsize>::default();
         let count = calls.clone();
         cluster.intercept(move |request| {
             count.fetch_add(usize::from(request.kind() == Some(Kind::ListStreamShards)), Ordering::Relaxed);
@@ -351,7 +354,8 @@ mod tests {
         let (cluster, calls) = counting().await;
         let client = cluster.client().await;
         let arn = create_ships(&client).await;
-        let (mut after, mut shards) = (String::new(), Vec::new());
+        let mut after = String::new();
+        let mut shards = Vec::new();
         loop {
             let describe = format!(r#"{{"StreamArn":"{arn}","Limit":1{after}}}"#);
             let described = done(&client, Operation::DescribeStream, &describe).await;

@@ -202,7 +202,8 @@ pub(super) async fn choose_recovery(
     is_on: bool,
     was_on: bool,
 ) -> Result<bool, ApiError> {
-    let (own, mut change) = (own_region(call, table), TableChange::default());
+    let own = own_region(call, table);
+    let mut change = TableChange::default();
     for (_, region) in table.region_roles() {
         if region == own && is_on {
             change.regions.push(RegionChange::WantRecovery { region: region.to_owned() });

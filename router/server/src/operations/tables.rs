@@ -65,7 +65,8 @@ pub(super) async fn create_row(
         deletion_protection: request.deletion_protection,
         tags: request.tags,
     };
-    let (settings, features) = (request.settings, request.features);
+    let settings = request.settings;
+    let features = request.features;
     let failure = |error| match error {
         Error::TableExists { .. } => in_use(format!("Table already exists: {name}")),
         other => change_error(&name, other),
@@ -286,17 +287,20 @@ async fn describe_as(
         let client = call.client.within(LOCAL_COUNTS_TIMEOUT);
         Ok::<_, ApiError>((items, bytes, client.local_index_counts(row, items).await.unwrap_or_default()))
     };
-    let (indexes, source) = (index_stats(call.client, row, details), restores::source_arn(call, row));
+    let indexes = index_stats(call.client, row, details);
+    let source = restores::source_arn(call, row);
     // Boxed, to keep the futures of table operations small.
     let (global, sse_key, counted, indexes, source) =
         Box::pin(async { tokio::join!(global, sse_key, counted, indexes, source) }).await;
     let global = details.check(global)?.filter(|global| global.is_global() || global.is_fenced());
     let sse_key = details.check(sse_key)?;
     let (items, bytes, local_indexes) = counted?;
-    let (indexes, local_indexes) = (&details.check(indexes)?, &local_indexes);
+    let indexes = &details.check(indexes)?;
+    let local_indexes = &local_indexes;
     let source = details.check(source)?;
     let source = RestoreSource { table: source.as_deref(), backup: None };
-    let (sse_key, global) = (sse_key.as_deref(), global.as_ref());
+    let sse_key = sse_key.as_deref();
+    let global = global.as_ref();
     Ok(table_response(
         name,
         call,
@@ -400,7 +404,8 @@ pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 /// ListTables, filtered by the caller's permissions.
 pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::ListTables::parse).await?;
-    let (mut names, mut after) = (Vec::new(), request.after.as_deref().map(str::to_owned));
+    let mut names = Vec::new();
+    let mut after = request.after.as_deref().map(str::to_owned);
     let mut wanted = request.limit;
     let more = loop {
         let (found, more) = call.client.list_tables(after.as_deref(), wanted).await.map_err(api_error)?;

@@ -67,7 +67,8 @@ async fn run_as(
 ) -> (u16, String) {
     // Some tests pause tokio's clock, which deadlines are compared with.
     let began = tokio::time::Instant::now().into_std();
-    let (forbidden, subject) = (Cell::new(0), RequestTarget::default());
+    let forbidden = Cell::new(0);
+    let subject = RequestTarget::default();
     let in_flight =
         InFlight::begin(throughput.consumption(), &subject, operation, Attempts::default(), began);
     let call = Call {
@@ -111,7 +112,8 @@ async fn a_stale_table_definition_causes_no_denial() {
     let rows = SecurityRows::from_iter([SecurityRow { name, revision: 1, value }]);
     let policies = Some(Arc::new(Policies::default().updated(&rows)));
     let cluster = Cluster::start().await;
-    let (client, other) = (cluster.client().await, cluster.client().await);
+    let client = cluster.client().await;
+    let other = cluster.client().await;
     for key in ["name", "id"] {
         create_table(&other, "ships", key).await;
         for (owner, expected) in [("ann", 200), ("bob", 400)] {
@@ -157,7 +159,8 @@ async fn simple_requests_get_the_responses_of_the_general_path() {
 #[tokio::test]
 async fn recreated_table_uses_its_new_definition() {
     let cluster = Cluster::start().await;
-    let (client, owner) = (cluster.client().await, cluster.client().await);
+    let client = cluster.client().await;
+    let owner = cluster.client().await;
     for key in ["name", "number", "name"] {
         create_table(&owner, "ships", key).await;
         let put = |key| format!(r#"{{"TableName":"ships","Item":{{"{key}":{{"S":"Meteor"}}}}}}"#);
@@ -217,9 +220,11 @@ async fn a_batch_looks_up_once_for_each_message_whether_its_table_is_known_or_no
 #[tokio::test]
 async fn lookup_time_counts_against_the_deadline() {
     const HELD: Duration = Duration::from_millis(20);
-    let (cluster, left_us) = (Cluster::start().await, Arc::<Mutex<Vec<(Kind, u64)>>>::default());
+    let cluster = Cluster::start().await;
+    let left_us = Arc::<Mutex<Vec<(Kind, u64)>>>::default();
     create_table(&cluster.client().await, "ships", "name").await;
-    let (client, seen) = (cluster.client().await, left_us.clone());
+    let client = cluster.client().await;
+    let seen = left_us.clone();
     cluster.intercept(move |request| {
         let kind = request.kind().filter(|kind| [Kind::LookUps, Kind::Put].contains(kind));
         seen.lock().unwrap().extend(kind.map(|kind| (kind, request.frame().header.timeout_us)));
@@ -251,7 +256,8 @@ fn done(done: u64) -> Tally {
 
 #[tokio::test]
 async fn an_answer_counts_once_for_each_of_its_tables() {
-    let (cluster, throughput) = (Cluster::start().await, throughput());
+    let cluster = Cluster::start().await;
+    let throughput = throughput();
     let client = cluster.client().await;
     create_table(&client, "ships", "name").await;
     create_table(&client, "berths", "name").await;
@@ -281,7 +287,8 @@ async fn an_answer_counts_once_for_each_of_its_tables() {
 
 #[tokio::test]
 async fn transactions_and_statements_count_like_other_requests() {
-    let (cluster, throughput) = (Cluster::start().await, throughput());
+    let cluster = Cluster::start().await;
+    let throughput = throughput();
     let client = cluster.client().await;
     create_table(&client, "ships", "name").await;
     create_table(&client, "berths", "name").await;
@@ -357,7 +364,8 @@ fn statements_are_throttled_by_what_they_do() {
 
 #[tokio::test]
 async fn a_table_that_cannot_be_opened_is_still_charged_with_the_failure() {
-    let (cluster, throughput) = (Cluster::start().await, throughput());
+    let cluster = Cluster::start().await;
+    let throughput = throughput();
     let mut config = cluster.config();
     config.cached_routes = 0;
     let client = Client::connect(config).await.unwrap();
@@ -378,7 +386,9 @@ async fn a_table_that_cannot_be_opened_is_still_charged_with_the_failure() {
 
 #[test]
 fn disconnect_after_a_second_counts_as_a_failure() {
-    let (throughput, subject, now) = (throughput(), RequestTarget::default(), Instant::now());
+    let throughput = throughput();
+    let subject = RequestTarget::default();
+    let now = Instant::now();
     for (operation, waited_ms) in [(Operation::GetItem, 100), (Operation::PutItem, 1000)] {
         let since = now.checked_sub(Duration::from_millis(waited_ms)).unwrap();
         let attempts = Attempts::default();

@@ -120,7 +120,8 @@ fn encode(
             let key = exact_key(schema, &update.key)?;
             update.check_key(schema)?;
             checks.updated_types(table, &update.update)?;
-            let (program, key_item) = (update.update.encode(), compact::encode(&update.key));
+            let program = update.update.encode();
+            let key_item = compact::encode(&update.key);
             (key, TransactKind::Update { program, key_item })
         }
         TransactWrite::Delete(DeleteItem { key, .. }) => (exact_key(schema, key)?, TransactKind::Delete),
@@ -175,7 +176,8 @@ async fn transact(
     let least = tables.units(actions.iter().map(|action| write_half_units(new_bytes(action))));
     let uses = tables.uses(least);
     let (name, mut attempt) = identity_of(call, request.token.as_deref(), actions).await;
-    let (mut charges, mut throttled) = (None, None);
+    let mut charges = None;
+    let mut throttled = None;
     if fault.is_some() {
         attempt.rejection = Some(injected::conflict());
     } else {
@@ -374,7 +376,8 @@ impl Tables {
         call: &Call<'_>,
         items: impl Iterator<Item = (&'a TableName, H)>,
     ) -> Result<Tables, ApiError> {
-        let (mut subject, mut item_tables) = (Vec::<(&TableName, H)>::new(), Vec::new());
+        let mut subject = Vec::<(&TableName, H)>::new();
+        let mut item_tables = Vec::new();
         for (name, hint) in items {
             let known = subject.iter().position(|(known, _)| ***known == **name);
             item_tables.push(known.unwrap_or(subject.len()));
@@ -482,7 +485,8 @@ mod tests {
     #[tokio::test]
     async fn transaction_uses_current_tables_and_reports_cancellation_reasons() {
         let cluster = Cluster::start().await;
-        let (client, owner) = (cluster.client().await, cluster.client().await);
+        let client = cluster.client().await;
+        let owner = cluster.client().await;
         for key in ["name", "number"] {
             let table = CreateTable::with_keys("ships", (key, KeyType::S), None);
             owner.create_table_if_missing(table).await.unwrap();

@@ -33,7 +33,8 @@ const PERIOD_MS: RangeInclusive<u64> = 15 * 60 * 1000..=24 * 3600 * 1000;
 
 pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ExportTable::parse).await?;
-    let (archive, name) = (call.mounted_archive().await?, &*request.table);
+    let archive = call.mounted_archive().await?;
+    let name = &*request.table;
     let id = new_id();
     let location =
         ExportLocation { prefix: request.prefix.clone(), id, is_incremental: request.period.is_some() };
@@ -219,7 +220,8 @@ impl Times {
             let at_ms = request.at_ms.map(positive).map(checked).transpose()?;
             return Ok(Times { at_ms: at_ms.unwrap_or(now_ms), last: at_ms.map(timestamp), since: None });
         };
-        let (from_ms, to_ms) = (positive(period.from_ms), period.to_ms.map_or(now_ms, positive));
+        let from_ms = positive(period.from_ms);
+        let to_ms = period.to_ms.map_or(now_ms, positive);
         if let Some(fault) = period_error((from_ms, to_ms), created_ms, now_ms) {
             return Err(refused(&fault));
         }

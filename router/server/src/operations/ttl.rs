@@ -21,7 +21,8 @@ async fn change(call: &Call<'_>, request: &UpdateTimeToLive) -> Result<(), ApiEr
     request.check(&named_row(call.client, name).await?)?;
     let expiry = if request.is_on { ExpiryChange::On(request.attribute.clone()) } else { ExpiryChange::Off };
     let features = FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() };
-    let (change, settings) = (TableChange::default(), SettingsChange::default());
+    let change = TableChange::default();
+    let settings = SettingsChange::default();
     let changed = call.client.update_full_table(name, change, settings, features).await;
     replicas::explain_busy(call, name, &changed).await?;
     changed.map(drop).map_err(|error| change_error(name, error))

@@ -45,7 +45,8 @@ mod tests {
     #[test]
     fn only_failures_without_a_retry_count() {
         let lost = |samples: &[(u64, u64, u64)]| -> u64 {
-            let (mut missing, idle) = (MissingRetries::default(), [(0, 0, 0); SAMPLES_AWAITED]);
+            let mut missing = MissingRetries::default();
+            let idle = [(0, 0, 0); SAMPLES_AWAITED];
             let tally = |&(failed, lost, repeated): &(u64, u64, u64)| Tally {
                 failed,
                 lost,

@@ -60,7 +60,9 @@ mod tests {
 
     #[test]
     fn a_reader_that_stops_is_not_shown_as_caught_up() {
-        let (recorder, mut lags, began) = (MetricsRecorder::default(), StreamLags::default(), Instant::now());
+        let recorder = MetricsRecorder::default();
+        let mut lags = StreamLags::default();
+        let began = Instant::now();
         metrics::with_local_recorder(&recorder, || {
             lags.update(BTreeMap::from([("orders".to_owned(), 9000)]), began);
             for windows in [1, 2] {
@@ -74,7 +76,8 @@ mod tests {
 
     #[test]
     fn a_reader_that_has_caught_up_does_not_hide_one_that_is_behind() {
-        let (mut lags, began) = (StreamLags::default(), Instant::now());
+        let mut lags = StreamLags::default();
+        let began = Instant::now();
         let shown =
             [(0, Some(9000)), (2, Some(0)), (60, Some(5)), (120, None), (180, None)].map(|(at_s, lag_ms)| {
                 let observed = lag_ms.map(|lag_ms| ("orders".to_owned(), lag_ms)).into_iter().collect();

@@ -89,7 +89,8 @@ impl IssuerSection {
     }
 
     async fn get(&self, url: &str) -> Result<Value, String> {
-        let (uri, origin) = (secure(url)?, self.origin()?);
+        let uri = secure(url)?;
+        let origin = self.origin()?;
         if origin.scheme_str() == Some("https") && uri.scheme() != origin.scheme() {
             return Err(format!("{url:?} must be an https URL"));
         }
@@ -228,7 +229,8 @@ impl Issuer {
     /// Publishes the result of a fetch to waiting requests and as metrics.
     fn record(&self, fetched: Option<KeySet>) {
         let Cache { set, fetches, .. } = self.cache.borrow().clone();
-        let (is_up, max_age_ms) = (fetched.is_some(), self.section.max_age_ms());
+        let is_up = fetched.is_some();
+        let max_age_ms = self.section.max_age_ms();
         let set = fetched.map_or(set, Arc::new);
         for (metric, value) in [
             (ISSUER_UP, u64::from(is_up)),
@@ -257,7 +259,8 @@ impl Issuer {
 
     /// Updates the catalogue's copy if it is outdated. Returns false if another router changed it meanwhile.
     async fn store(&self, client: &Client, key: &SealingKey) -> Result<bool, Error> {
-        let (own, name) = (Arc::clone(&self.cache.borrow().set), self.section.setting());
+        let own = Arc::clone(&self.cache.borrow().set);
+        let name = self.section.setting();
         let (stored, revision) = self.stored(client, key);
         if !own.supersedes(&stored, self.section.max_age_ms()) {
             return Ok(true);

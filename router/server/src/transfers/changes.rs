@@ -52,7 +52,8 @@ pub async fn merge<E>(
     mut new: Items,
     mut take: impl AsyncFnMut(Option<Item>, Option<Item>) -> Result<(), E>,
 ) -> Result<(), E> {
-    let (mut next_old, mut next_new) = (old.next().await, new.next().await);
+    let mut next_old = old.next().await;
+    let mut next_new = new.next().await;
     loop {
         let order = match (&next_old, &next_new) {
             (None, None) => return Ok(()),

@@ -231,11 +231,12 @@ impl Attempt<'_> {
     async fn write_changes(&self, part: &Part, before: Timestamp) -> Result<(), Fault> {
         let (old, old_items) = Items::channel();
         let (new, new_items) = Items::channel();
-        let (wanted_old, wanted_new) = (self.wanted(part, before), self.wanted(part, part.source.time));
+        let wanted_old = self.wanted(part, before);
+        let wanted_new = self.wanted(part, part.source.time);
         let merged = merge(old_items, new_items, async |old, new| self.add_change(old, new).await);
         // The diff needs both snapshots, so the first failure aborts everything.
-        let (reading_old, reading_new) =
-            (self.read(&wanted_old, old.forwarder()), self.read(&wanted_new, new.forwarder()));
+        let reading_old = self.read(&wanted_old, old.forwarder());
+        let reading_new = self.read(&wanted_new, new.forwarder());
         tokio::try_join!(reading_old, reading_new, merged).map(drop)
     }
 

@@ -125,7 +125,8 @@ impl ImportJob {
 
     /// Waits for the table's partitions. Returns the row as servers have it, which lets writes pass.
     async fn until_writable(&self) -> Result<TableRow, Failure> {
-        let (name, began) = (&self.table.name, Instant::now());
+        let name = &self.table.name;
+        let began = Instant::now();
         loop {
             match self.client.describe_table(name).await {
                 Ok(row) if row.id != self.table.id || row.status == TableStatus::Deleting => break,

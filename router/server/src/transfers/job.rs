@@ -90,7 +90,8 @@ pub async fn begin<S: State>(
     let label = archive.track_job(format!("{:?} of {}", S::KIND, table.unwrap_or("a table")));
     let heartbeat_ms = Cell::new(Some(record.updated_ms));
     let run = move |runtime| async move {
-        let (state, helper) = (RefCell::new(state), RefCell::default());
+        let state = RefCell::new(state);
+        let helper = RefCell::default();
         let running = RunningJob { archive: own, runtime, state, helper, id, params, heartbeat_ms };
         running.until_done(work).await;
         drop((permit, label));
@@ -102,7 +103,8 @@ pub async fn begin<S: State>(
 impl<S: State> RunningJob<S> {
     async fn until_done(&self, work: impl AsyncFnOnce(&RunningJob<S>) -> Result<(), Failure>) {
         let jobs = Jobs::new(&self.archive, S::KIND);
-        let (name, store) = (jobs.object(self.id), retrying(self.archive.store.clone(), self.runtime));
+        let name = jobs.object(self.id);
+        let store = retrying(self.archive.store.clone(), self.runtime);
         let over = Notify::new();
         let working = async {
             let done = unless(self.stopped(), fail_on_panic(work(self))).await;

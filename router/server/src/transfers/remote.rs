@@ -69,7 +69,8 @@ mod tests {
         let store = Store::directory(directory.path()).unwrap();
         let content: Vec<u8> = (0..CHUNK_BYTES + 3).map(|at| (at % 251) as u8).collect();
         store.put("a/b", content.clone().into()).await.unwrap();
-        let (bytes, runtime) = (content.len() as u64, Handle::current());
+        let bytes = content.len() as u64;
+        let runtime = Handle::current();
         let reading = std::thread::spawn(move || {
             let read = |name: &str, bytes| {
                 let mut read = Vec::new();

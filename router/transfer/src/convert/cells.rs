@@ -112,7 +112,8 @@ pub fn change<'a>(
     decimal_mark: Option<DecimalMark>,
     schema: &KeySchema,
 ) -> Result<Change, LineError> {
-    let (count, mut bytes) = (cells.len(), 0);
+    let count = cells.len();
+    let mut bytes = 0;
     let mut attributes = Vec::with_capacity(columns.len());
     for (at, cell) in cells.enumerate().skip(row_labels(columns)).filter(|(_, cell)| !cell.is_empty()) {
         // A trailing delimiter produces empty cells without a column.

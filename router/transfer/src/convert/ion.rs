@@ -171,7 +171,8 @@ impl Parser {
         names: [&str; N],
     ) -> Result<Fields<D::Value<'top>, N>, LineError> {
         let RawValueRef::Struct(fields) = read::<D>(value)? else { return Err(LineError::NotExported) };
-        let (mut found, mut count) = ([None; N], 0);
+        let mut found = [None; N];
+        let mut count = 0;
         for field in fields.iter() {
             let LazyRawFieldExpr::NameValue(name, value) = field?;
             let name = self.resolve(name.read()?)?;
@@ -256,7 +257,8 @@ impl Converter<'_> {
         let inner = levels.checked_sub(1).ok_or(ValueError::Nesting);
         match read::<D>(value)? {
             RawValueRef::List(list) => {
-                let (levels, mut elements) = (inner?, Vec::new());
+                let levels = inner?;
+                let mut elements = Vec::new();
                 self.charge(AttributeValue::L(Vec::new()).size_bytes())?;
                 for element in list.iter() {
                     self.charge(1)?;
@@ -265,7 +267,8 @@ impl Converter<'_> {
                 Ok(AttributeValue::L(elements))
             }
             RawValueRef::Struct(fields) => {
-                let (levels, mut entries) = (inner?, Vec::new());
+                let levels = inner?;
+                let mut entries = Vec::new();
                 self.charge(AttributeValue::M(Vec::new()).size_bytes())?;
                 for field in fields.iter() {
                     let LazyRawFieldExpr::NameValue(name, value) = field?;
@@ -318,7 +321,10 @@ impl Converter<'_> {
         };
         let shape = ValueError::Shape { type_name, wanted };
         let RawValueRef::List(list) = read::<D>(value)? else { return Err(shape) };
-        let (mut texts, mut numbers, mut blobs, mut has_empty) = (Vec::new(), Vec::new(), Vec::new(), false);
+        let mut texts = Vec::new();
+        let mut numbers = Vec::new();
+        let mut blobs = Vec::new();
+        let mut has_empty = false;
         for member in list.iter() {
             let member = member?;
             if member.ion_type().is_container() {

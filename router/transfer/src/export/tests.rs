@@ -131,7 +131,8 @@ fn exported_files_read_back_equal_the_items_of_every_type() {
 /// Exports a change with this item as both images, and checks that it is imported.
 fn check_change_loads(format: ExportFormat, item: &Attributes) {
     let stored = stored(item, 1);
-    let (view, schema) = (Item::read(&stored).unwrap(), schema());
+    let view = Item::read(&stored).unwrap();
+    let schema = schema();
     let change =
         ItemChange { schema: &schema, written_us: 1, old: Some(&view), new: Some(&view), keyed: &view };
     let mut line = Vec::new();
@@ -166,7 +167,8 @@ fn names_that_resemble_syntax_are_imported_again() {
             let key = KeyAttribute { name: name.to_owned(), key_type: KeyType::S };
             let schema = KeySchema { partition: key, sort: None };
             let item: Attributes = [(name, Value::S("a".to_owned()))].into_iter().collect();
-            let (stored, mut line) = (stored(&item, 1), Vec::new());
+            let stored = stored(&item, 1);
+            let mut line = Vec::new();
             lines::write_item(&mut line, format, Item::read(&stored).unwrap().attributes());
             let mut records = Records::new(Text::in_chunks(line), None, &schema, &[], &[]).unwrap();
             let change = records.next_record(&schema).unwrap().unwrap().change;
@@ -218,7 +220,8 @@ fn changes_are_written_as_dynamodb_writes_them() {
     let item = |v: &str| -> Attributes {
         [("pk", Value::S("a".to_owned())), ("v", Value::S(v.to_owned()))].into_iter().collect()
     };
-    let (old, new) = (stored(&item("1"), 5), stored(&item("2"), 1_680_109_764_000_001));
+    let old = stored(&item("1"), 5);
+    let new = stored(&item("2"), 1_680_109_764_000_001);
     let [old, new] = [&old, &new].map(|stored| Item::read(stored).unwrap());
     let schema = schema();
     let put = ItemChange {

@@ -170,7 +170,8 @@ fn items_that_the_api_rejects_load_only_with_the_option() {
 
 #[test]
 fn scan_output_needs_its_last_page() {
-    let (more, last) = (r#"{"Items":[{"pk":"a","n":1}],"NextToken":"x"}"#, r#"{"Items":[{"pk":"a","n":2}]}"#);
+    let more = r#"{"Items":[{"pk":"a","n":1}],"NextToken":"x"}"#;
+    let last = r#"{"Items":[{"pk":"a","n":2}]}"#;
     for (texts, expected) in [
         (&[more][..], "1 !"),
         (&[more, last], "1 2"),

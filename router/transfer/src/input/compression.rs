@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn concatenated_members_form_one_stream() {
-        let (first, second) = (b"first half, ".repeat(40_000), b"second half".to_vec());
+        let first = b"first half, ".repeat(40_000);
+        let second = b"second half".to_vec();
         let whole = [&first[..], &second].concat();
         for (name, compress) in [("gz", gzip as fn(&[u8]) -> Vec<u8>), ("bz2", bzip2), ("zst", zstd)] {
             let members = [compress(&first), compress(b""), compress(&second)].concat();

@@ -138,7 +138,8 @@ mod tests {
     fn bom_selects_the_encoding_and_is_stripped() {
         let text = "{\"name\":\"Ä 船 \u{1F6A2}\"}\n".repeat(20_000);
         let marked = format!("\u{feff}{text}");
-        let (little, big) = (utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes));
+        let little = utf16(&marked, u16::to_le_bytes);
+        let big = utf16(&marked, u16::to_be_bytes);
         for bytes in [marked.as_bytes(), &little, &big] {
             assert!(read(bytes, None).unwrap() == text, "{:?}", &bytes[..4]);
             assert!(read(bytes, Some("windows-1252")).unwrap() == text, "the mark is believed more");

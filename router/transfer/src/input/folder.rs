@@ -44,7 +44,8 @@ pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>,
     }
     selection.warnings.into_iter().for_each(&mut *warn);
     selection.files.sort_indirect_by_key(|file| file.kind);
-    let (mut sources, mut skipped) = (Vec::new(), 0);
+    let mut sources = Vec::new();
+    let mut skipped = 0;
     let rejected = |path, reason| {
         Source::Rejected(
             path,
@@ -118,8 +119,9 @@ impl Storage for FileSystem {
     type Error = FolderError;
 
     async fn list(&self, prefix: &str) -> Result<Listing, FolderError> {
-        let (mut listing, mut folders, mut visited) =
-            (Listing::new(), vec![prefix.to_owned()], SortedSet::new());
+        let mut listing = Listing::new();
+        let mut folders = vec![prefix.to_owned()];
+        let mut visited = SortedSet::new();
         while let Some(folder) = folders.pop() {
             let path = self.path(&folder);
             // Symbolic links can form a cycle.

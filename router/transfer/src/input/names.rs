@@ -56,7 +56,8 @@ impl Siblings {
     fn has_original_of(&self, name: &str) -> bool {
         let stem = stem(name);
         stem.match_indices(|letter: char| !letter.is_alphanumeric()).any(|(at, separator)| {
-            let (head, tail) = (&stem[..at], &stem[at + separator.len()..]);
+            let head = &stem[..at];
+            let tail = &stem[at + separator.len()..];
             (self.0.contains(head) && marks_copy(&stem[at..])) || (self.0.contains(tail) && marks_copy(head))
         })
     }

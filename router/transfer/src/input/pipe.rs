@@ -79,7 +79,8 @@ mod tests {
             let bytes = b"0123456".repeat(length / 7);
             let piped = bytes.clone();
             let pipe = Pipe::new(move || Ok(Box::new(io::Cursor::new(piped.clone()))));
-            let (mut reader, mut read) = (pipe.reader(false), vec![0; 10]);
+            let mut reader = pipe.reader(false);
+            let mut read = vec![0; 10];
             reader.read_exact(&mut read).unwrap();
             let ahead = io::copy(&mut pipe.reader(true), &mut io::sink());
             assert_eq!(ahead.ok(), fits.then_some(bytes.len() as u64));

@@ -67,7 +67,8 @@ pub struct Selection {
 /// # Errors
 /// Those of the storage.
 pub async fn select<S: Storage>(storage: &S, prefix: &str) -> Result<Selection, S::Error> {
-    let (mut listing, mut selection) = (storage.list(prefix).await?, Selection::default());
+    let mut listing = storage.list(prefix).await?;
+    let mut selection = Selection::default();
     let exports = find_exports(storage, prefix, &listing).await?;
     let dumps: Vec<String> = listing
         .keys()
@@ -189,7 +190,8 @@ impl Selection {
         manifests: &[Option<Vec<u8>>; 4],
         listing: &mut Listing,
     ) -> Result<(), S::Error> {
-        let (data, shared) = (format!("{export}data/"), format!("{}data/", parent(export)));
+        let data = format!("{export}data/");
+        let shared = format!("{}data/", parent(export));
         let is_partial = [&data, &shared].iter().any(|data| prefix.starts_with(*data) && prefix != *data);
         self.is_export = !is_partial;
         listing.retain(|name, _| !NAMES.contains(&split(name).1));

@@ -33,7 +33,8 @@ impl Rows {
     /// The rows of a text below the header that was found in it.
     pub fn new(mut text: Text, header: &Header) -> Rows {
         text.take(header.end);
-        let (splitter, delimiter) = (Splitter::new(header.separator), header.separator.delimiter);
+        let splitter = Splitter::new(header.separator);
+        let delimiter = header.separator.delimiter;
         Rows { text, splitter, delimiter, names: header.names.clone(), reread_until: 0 }
     }
 
@@ -64,7 +65,9 @@ impl Rows {
                 Some(0xEF) if self.text.skip_bom()? => continue,
                 Some(_) => {}
             }
-            let (line, offset, buffered) = (self.text.line(), self.text.offset(), self.text.buffered());
+            let line = self.text.line();
+            let offset = self.text.offset();
+            let buffered = self.text.buffered();
             let spans_lines = |length| buffered[..length].iter().any(|&byte| is_line_break(byte));
             let (cell, end, reason) = match self.splitter.split(buffered, is_last) {
                 Split::Partial | Split::Open(_) if !is_last && buffered.len() <= ROW_BYTES_MAX => {

@@ -109,7 +109,8 @@ impl Values {
     pub fn next_value(&mut self) -> io::Result<Option<Value<'_>>> {
         self.skip_broken()?;
         let Some(end) = self.find_value()? else { return Ok(None) };
-        let (line, column) = (self.text.line(), self.text.column());
+        let line = self.text.line();
+        let column = self.text.column();
         let taken = self.text.take(*end.as_ref().unwrap_or(&self.text.buffered().len()));
         let text = match end {
             Ok(end) if end > VALUE_BYTES_MAX => Err(Unreadable::TooLong),
@@ -255,7 +256,8 @@ impl Values {
                 break from;
             }
         };
-        let (buffered, column) = (&self.text.buffered()[..end], self.text.column());
+        let buffered = &self.text.buffered()[..end];
+        let column = self.text.column();
         // A line that does not begin as a value says nothing about the next one.
         let next = if at == 0 { None } else { next_object(buffered, column) };
         self.line_lost = next.is_none() && !self.open.is_empty() && buffered[at..].contains(&b'{');

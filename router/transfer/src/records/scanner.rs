@@ -182,7 +182,8 @@ impl<'a> Scanner<'a> {
 
     /// Whether the name that has just ended is the key's, in any letter case.
     fn is_key(&self, text: &[u8]) -> bool {
-        let (name, quoted) = (&text[self.name_start..self.at], &text[self.name_start - 1..=self.at]);
+        let name = &text[self.name_start..self.at];
+        let quoted = &text[self.name_start - 1..=self.at];
         name.eq_ignore_ascii_case(self.key.as_bytes())
             || (name.contains(&b'\\')
                 && evenkeel_json::from_slice::<String>(quoted).is_ok_and(|name| name == self.key))

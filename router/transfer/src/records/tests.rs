@@ -215,7 +215,8 @@ fn json_error_position_is_relative_to_the_file() {
 #[test]
 fn requests_to_put_items_are_read_as_these_items() {
     let request = |n: u64| format!(r#"{{"PutRequest":{{"Item":{{"pk":{{"S":"a"}},"n":{{"N":"{n}"}}}}}}}}"#);
-    let (first, second) = (request(1), request(2));
+    let first = request(1);
+    let second = request(2);
     let expected = [item("a", 1, &[]), item("a", 2, &[])];
     for text in [format!("{{\"Ships\": [\n  {first},\n  {second}\n]}}\n"), format!("[{first},{second}]")] {
         assert_eq!(items(&text, &[]), expected, "{text}");
@@ -270,7 +271,8 @@ fn a_header_has_types_if_a_key_has_one() {
 
 #[test]
 fn a_suffix_that_may_be_a_type_is_an_error_that_shows_two_headers_that_work() {
-    let (seven, text) = (Value::N(Number::from(7)), |text: &str| Value::S(text.into()));
+    let seven = Value::N(Number::from(7));
+    let text = |text: &str| Value::S(text.into());
     let as_types = [item("a", 1, &[("price", seven.clone()), ("paid", Value::Bool(true))])];
     let as_names = [item("a", 1, &[("price (N)", text("7")), ("paid (BOOL)", text("true"))])];
     for delimiter in [",", ";", "\t"] {

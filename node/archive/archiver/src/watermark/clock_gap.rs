@@ -50,7 +50,8 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
 
     /// The partition's watermarks that any shard has written, except those in the future.
     pub(crate) async fn stored_watermarks(&self, id: PartitionId) -> Result<Vec<Watermark>, RebuildError> {
-        let (mut found, mut after) = (Vec::new(), Some(String::new()));
+        let mut found = Vec::new();
+        let mut after = Some(String::new());
         while let Some(cursor) = after {
             let listed = self.store_proxy.list(folder(self.timeline()), cursor).await?;
             after = listed.objects.last().filter(|_| listed.more).map(|last| last.name.clone());

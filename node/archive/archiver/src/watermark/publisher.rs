@@ -100,8 +100,8 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
 
     /// The time to close. A forward jump of the wall clock counts only once two scans have seen it.
     fn closable_time(&mut self) -> Timestamp {
-        let (now_ns, wall_ns) =
-            (self.archiver.context.runtime.now_ns(), self.archiver.context.shard.wall_ns());
+        let now_ns = self.archiver.context.runtime.now_ns();
+        let wall_ns = self.archiver.context.shard.wall_ns();
         let (then_ns, then_wall_ns) = std::mem::replace(&mut self.clocks_ns, (now_ns, wall_ns));
         let wall_ns = wall_ns.min(then_wall_ns + (now_ns - then_ns));
         self.archiver.context.trusted_clocks_ns.set(Some((now_ns, wall_ns)));
@@ -115,8 +115,9 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
             self.archiver.context.shard.partitions().iter().filter(|partition| partition.tenure().is_some())
         {
             self.archiver.context.runtime.yield_if_due().await;
-            let (row, clock, now) =
-                (partition.row(), partition.last_timestamp(), Timestamp(partition.wall_ns()));
+            let row = partition.row();
+            let clock = partition.last_timestamp();
+            let now = Timestamp(partition.wall_ns());
             if !is_far_ahead(clock, now) {
                 continue;
             }
@@ -135,7 +136,8 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
 
     async fn scan(&mut self) {
         self.scan_clocks().await;
-        let (time, archiver) = (self.closable_time(), &self.archiver);
+        let time = self.closable_time();
+        let archiver = &self.archiver;
         self.watermarks.partitions.retain(|id, watermark| {
             let age = Duration::from_nanos(time.0.saturating_sub(watermark.time.0));
             age < WATERMARK_RETENTION || archiver.context.engine.generation(*id).is_some()
@@ -145,11 +147,13 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
         let future = &self.future;
         let sample = |partition: Rc<Partition<D, R>>| async move {
             archiver.context.runtime.yield_if_due().await;
-            let (row, clock) = (partition.row(), partition.last_timestamp());
+            let row = partition.row();
+            let clock = partition.last_timestamp();
             let (slot, time) =
                 archiver.context.runtime.within(SAMPLE_TIMEOUT, partition.watermark(time)).await?.ok()?;
             let is_empty = archiver.context.engine.is_empty(row.id);
-            let (now, last_commit) = (Timestamp(partition.wall_ns()), partition.last_commit());
+            let now = Timestamp(partition.wall_ns());
+            let last_commit = partition.last_commit();
             let is_future = is_far_ahead(clock, now);
             // Its gap is stored first.
             let seen = if is_future { future.get(&row.id)?.last_commit } else { (None, now) };

@@ -17,7 +17,8 @@ fn records(before: Position, times: &[u64]) -> Vec<u8> {
     let operations = [Operation::Put { key: Rc::from(*b"key"), image: Rc::from(*b"image") }];
     let mut payload = vec![0; payload_bytes(&operations, b"")];
     write_payload(&mut payload, &operations, b"");
-    let (mut records, mut at) = (Vec::new(), before);
+    let mut records = Vec::new();
+    let mut at = before;
     for &time in times {
         let header = RecordHeader {
             partition: FOLDER.partition,
@@ -88,7 +89,8 @@ fn entries_are_read_back_regardless_of_their_writer() {
     let range = (name.first, name.last, name.time, name.before, name.is_end);
     assert_eq!(range, (Slot(5), Slot(6), Timestamp(50), BEFORE.checksum, false));
     let log = Log::open(&name, FOLDER, &object).unwrap();
-    let (mut at, mut times) = (log.before(), Vec::new());
+    let mut at = log.before();
+    let mut times = Vec::new();
     assert_eq!(at, BEFORE);
     for record in log.records().map(Result::unwrap) {
         assert_eq!(record.checksum, stored_checksum(&record.header, at.checksum, record.payload));
@@ -107,9 +109,11 @@ fn a_snapshot_manifest_lists_parts_with_all_items() {
         base.parts.iter().map(|part| part.name).collect::<Vec<_>>(),
         Vec::from_iter(parts.iter().map(|part| part.0))
     );
-    let (mut found, mut hash) = (Vec::new(), 0u128);
+    let mut found = Vec::new();
+    let mut hash = 0u128;
     for ((_, object), part) in parts.iter().zip(&base.parts) {
-        let (body, before) = (open_part(FOLDER, object).unwrap(), found.len());
+        let body = open_part(FOLDER, object).unwrap();
+        let before = found.len();
         let mut rest = &body[..];
         while !rest.is_empty() {
             let (key, image) = take_item(&mut rest).unwrap();

@@ -74,7 +74,8 @@ impl Lineage {
         times: &Times,
         mutant_enabled: &dyn Fn(Mutant) -> bool,
     ) -> Vec<(PartitionId, bool)> {
-        let (mut obsolete, mut gone) = (Vec::new(), BTreeSet::new());
+        let mut obsolete = Vec::new();
+        let mut gone = BTreeSet::new();
         // Children have higher ids than their parents.
         for (&id, member) in &self.members {
             let Some(end) = member.end else { continue };

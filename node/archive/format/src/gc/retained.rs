@@ -55,7 +55,8 @@ pub(super) struct RetainedObjects {
 
 impl RetainedObjects {
     pub fn new(objects: &[ObjectInfo], times: &Times, now_ms: u64) -> RetainedObjects {
-        let (mut bases, mut logs) = (Vec::new(), Vec::new());
+        let mut bases = Vec::new();
+        let mut logs = Vec::new();
         for object in objects {
             match Object::of(&object.name) {
                 Object::Base(base) => bases.push(base),

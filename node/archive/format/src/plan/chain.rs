@@ -145,7 +145,8 @@ impl Chains<'_> {
 
     /// Extends the plan to a position.
     pub fn extend_plan(&self, mut plan: Plan, folder: Folder, to: ChainPosition) -> Plan {
-        let (mut at, mut chain) = (to, Vec::new());
+        let mut at = to;
+        let mut chain = Vec::new();
         if plan.chain.last().is_some_and(|(parent, _)| *parent != folder) {
             plan.log_share_bytes /= 2;
         }

@@ -62,7 +62,8 @@ impl<'a, S: Objects> Replay<'a, S> {
     ) -> Result<(), AttemptError> {
         let corrupt = |fault| AttemptError::of(name.in_folder(*folder), fault);
         let log = Log::open(name, *folder, object).map_err(corrupt)?;
-        let (mut before, mut last) = (log.before(), None);
+        let mut before = log.before();
+        let mut last = None;
         for record in log.records() {
             let record = record.map_err(corrupt)?;
             let RecordHeader { slot, partition, kind, .. } = record.header;

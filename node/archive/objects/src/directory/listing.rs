@@ -182,7 +182,8 @@ mod tests {
         const COUNT: usize = 8 * NAMES_MAX;
         for per_folder in [COUNT, 70] {
             let names: Vec<String> = (0..COUNT).map(|n| format!("{:04}/{n:05}", n / per_folder)).collect();
-            let (root, lister) = (tree(&names), Lister::default());
+            let root = tree(&names);
+            let lister = Lister::default();
             let mut after = "";
             for expected in names.chunks(NAMES_MAX) {
                 assert_eq!(page(&lister, root.path(), after), expected);
@@ -197,7 +198,8 @@ mod tests {
     #[test]
     fn a_cached_directory_shows_later_changes() {
         let names: Vec<String> = (0..NAMES_MAX + 2).map(|n| format!("{n:05}")).collect();
-        let (root, lister) = (tree(&names), Lister::default());
+        let root = tree(&names);
+        let lister = Lister::default();
         while !lister.cache().iter().any(|entries| entries.is_settled) {
             lister.page(root.path(), "", "").unwrap();
         }
@@ -209,7 +211,8 @@ mod tests {
     #[test]
     fn a_listing_resumes_after_any_name() {
         let names = ["a-x", "a.b/c", "a/b-c", "a/b/c", "a/b0", "a0", "b/a/a"].map(String::from);
-        let (root, lister) = (tree(&names), Lister::default());
+        let root = tree(&names);
+        let lister = Lister::default();
         for after in names.iter().flat_map(|name| (0..=name.len()).map(|end| &name[..end])) {
             for folder in ["", "a/", "a/b/", "a0/", "b/", "c/"] {
                 let listed = lister.page(root.path(), folder, after).unwrap().objects;

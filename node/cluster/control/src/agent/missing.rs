@@ -42,7 +42,8 @@ impl LaggingFollowers {
 
     /// Replaces long-stalled followers that are missing from their shards.
     pub async fn replace_missing<D: Disk, R: Runtime>(&mut self, reconfigurator: &Rc<Reconfigurator<D, R>>) {
-        let (now_ns, mut due) = (reconfigurator.runtime.now_ns(), Vec::new());
+        let now_ns = reconfigurator.runtime.now_ns();
+        let mut due = Vec::new();
         self.0.retain(|&id, &mut LaggingFollower { descriptor, durable, since_ns }| {
             let is_stalled =
                 |partition: &Rc<Partition<D, R>>| lagging(partition) == Some((descriptor, durable));
@@ -80,7 +81,8 @@ async fn replace_if_missing<D: Disk, R: Runtime>(
     {
         return;
     }
-    let (id, generation) = (partition.row().id, partition.row().generation);
+    let id = partition.row().id;
+    let generation = partition.row().generation;
     let call = reconfigurator.is_missing(partition, &descriptor);
     let is_missing = reconfigurator.runtime.within(MEMBER_CHECK_TIMEOUT, call).await == Some(true);
     // Otherwise a log replica would preempt the storage replica that it was dropped for.

@@ -24,7 +24,9 @@ async fn request<D: Disk, R: Runtime>(
     reconfigurator: &Reconfigurator<D, R>,
     partition: &Partition<D, R>,
 ) -> Option<()> {
-    let (id, generation, lost) = (partition.row().id, partition.row().generation, partition.member());
+    let id = partition.row().id;
+    let generation = partition.row().generation;
+    let lost = partition.member();
     let stored = reconfigurator.members.partition_row(id).await.ok()??;
     let row = partition_row(id, &stored).ok()?;
     // The control plane might still create this member again, without its promises.

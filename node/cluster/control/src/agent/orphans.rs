@@ -61,7 +61,9 @@ enum OrphanReason {
 /// Cleans up a shard's orphaned replicas for as long as it is polled. Also drives locally led groups to release their
 /// orphans and to replace missing members (`agent/missing.rs`) and local ones without space (`agent/no_space.rs`).
 pub async fn clean_up_orphans<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigurator<D, R>>) {
-    let (mut turn, mut refused, mut orphan_candidates) = (None, Vec::new(), OrphanCandidates::default());
+    let mut turn = None;
+    let mut refused = Vec::new();
+    let mut orphan_candidates = OrphanCandidates::default();
     let mut lagging_followers = LaggingFollowers::default();
     for round in 0_u64.. {
         reconfigurator.runtime.until_round(ORPHAN_POLL_INTERVAL).await;
@@ -306,10 +308,15 @@ async fn query<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     others: &[ReplicaDescriptor],
 ) -> Verdict {
-    let (row, own) = (partition.row(), reconfigurator.own);
-    let (id, generation, member) = (row.id, row.generation, partition.member());
+    let row = partition.row();
+    let own = reconfigurator.own;
+    let id = row.id;
+    let generation = row.generation;
+    let member = partition.member();
     let question = PartitionState { partition: id, generation };
-    let (mut absent, mut present, mut unheard) = (0, 0, 0);
+    let mut absent = 0;
+    let mut present = 0;
+    let mut unheard = 0;
     for at in others.iter().map(|descriptor| descriptor.place).filter(|place| *place != own) {
         match reconfigurator.members.query_member(at, &question).await {
             Ok(Some(state)) if state.leased => {

@@ -280,7 +280,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         }
         let now_ns = self.runtime.now_ns();
         let mut in_flight = self.in_flight.borrow_mut();
-        let (mut failures, mut report) = (0, ReconfigureError::InProgress("it has started".to_owned()));
+        let mut failures = 0;
+        let mut report = ReconfigureError::InProgress("it has started".to_owned());
         if let Some(former) = in_flight.get(&id) {
             let is_same = former.change == change;
             match &former.failure {
@@ -299,7 +300,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             return Err(ReconfigureError::InProgress("queued behind other membership changes".to_owned()));
         }
         let number = self.begun.replace(self.begun.get() + 1);
-        let (stage, created) = ("reserving an id for the new replica", Vec::new());
+        let stage = "reserving an id for the new replica";
+        let created = Vec::new();
         let begun = ActiveChange { number, change, stage, created, failure: None, failures, retry_at_ns: 0 };
         in_flight.insert(id, begun);
         drop(in_flight);
@@ -385,7 +387,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         change: Change,
         number: u64,
     ) -> Result<(), String> {
-        let (id, tenure) = (partition.row().id, partition.tenure());
+        let id = partition.row().id;
+        let tenure = partition.tenure();
         let reserve =
             async || partition.membership().reserve_number().await.map_err(|error| error.to_string());
         if change == Change::Settle {
@@ -487,7 +490,9 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
                 return Err("the group still needs its log replica".to_owned());
             }
         }
-        let (partition, generation, member) = (row.id, row.generation, Some(lost.member));
+        let partition = row.id;
+        let generation = row.generation;
+        let member = Some(lost.member);
         let command = DropPartition { partition, generation, member };
         self.members.drop_member(lost.place, &command).await.map_err(|error| error.to_string())
     }
@@ -498,7 +503,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         partition: &Partition<D, R>,
         descriptor: &ReplicaDescriptor,
     ) -> Result<(), String> {
-        let (row, map) = (partition.row(), self.nodes.map());
+        let row = partition.row();
+        let map = self.nodes.map();
         let node = map.nodes.iter().find(|node| node.address.id == descriptor.place.node);
         let store =
             node.ok_or_else(|| format!("node {} is not known here yet", descriptor.place.node))?.store;
@@ -536,7 +542,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     ) -> Result<(), String> {
         let mut backoff = Backoff::new(JOIN_POLL_INTERVAL, JOIN_POLL_INTERVAL_MAX);
         let mut seen_ns = self.runtime.now_ns();
-        let (began_ns, mut probed_ns) = (seen_ns, seen_ns);
+        let began_ns = seen_ns;
+        let mut probed_ns = seen_ns;
         let is_log = descriptors.iter().any(|descriptor| descriptor.kind == MemberKind::Log);
         loop {
             let applied = partition.applied();
@@ -622,7 +629,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     /// Fails if this change was preempted, its partition is gone, the shard is shutting down, or the new member is out
     /// of space.
     fn check_current(&self, partition: &Partition<D, R>, number: u64) -> Result<(), String> {
-        let (id, in_flight) = (partition.row().id, self.in_flight.borrow());
+        let id = partition.row().id;
+        let in_flight = self.in_flight.borrow();
         let present = in_flight.get(&id).filter(|present| present.number == number);
         match present.filter(|_| self.is_local(partition) && !self.closing.get()) {
             Some(present) => self.check_space(id, &present.change),

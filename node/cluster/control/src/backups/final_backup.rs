@@ -54,9 +54,12 @@ impl BackupController<'_> {
         let progress = RefCell::new(BackupProgress::Running("the backup is in progress".to_owned()));
         let backup = Rc::new(FinalBackup { call, polled_ns: Cell::new(self.runtime.now_ns()), progress });
         self.recoveries.final_backups.borrow_mut().insert(table.id, Rc::clone(&backup));
-        let (control, table, own) = (Rc::clone(self.control), table.clone(), Rc::clone(&backup));
+        let control = Rc::clone(self.control);
+        let table = table.clone();
+        let own = Rc::clone(&backup);
         self.runtime.spawn(async move {
-            let (_work, backups) = (control.begin_work(), control.backups());
+            let _work = control.begin_work();
+            let backups = control.backups();
             let work = Box::pin(backups.retry_final_backup(&table, &own));
             if let Some(result) = unless(backups.until_abandoned(&own), work).await {
                 own.progress.replace(result.map_or_else(BackupProgress::Failed, |()| BackupProgress::Stored));

@@ -58,7 +58,8 @@ impl BackupController<'_> {
 
     /// Brings [`Self::missing_archives`] up to date, unless it is younger than `age_max`.
     pub(crate) async fn survey_archives(self, age_max: Duration) -> Result<(), ControlError> {
-        let (tenure, now_ns) = (self.catalogue.tenure()?, self.runtime.now_ns());
+        let tenure = self.catalogue.tenure()?;
+        let now_ns = self.runtime.now_ns();
         let is_recent = |known: &MissingArchives| {
             known.tenure == tenure
                 && known.polled_ns.is_some_and(|at_ns| Duration::from_nanos(now_ns - at_ns) < age_max)

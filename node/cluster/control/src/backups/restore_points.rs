@@ -64,7 +64,8 @@ impl BackupController<'_> {
     ) -> Result<TableRestorePoint, ControlError> {
         let table = self.complete_table(table_name(table)?).await?;
         self.require_archive().await?;
-        let (began_ns, now_ns) = (self.runtime.now_ns(), self.control.shard.wall_ns());
+        let began_ns = self.runtime.now_ns();
+        let now_ns = self.control.shard.wall_ns();
         if time.is_some_and(|time| time.0 > now_ns + AHEAD_MAX.as_nanos() as u64) {
             return Err(ControlError::Invalid("a restore point cannot be in the future".to_owned()));
         }
@@ -116,7 +117,8 @@ impl BackupController<'_> {
         max_wait: Duration,
         step: impl AsyncFn(&PartitionRow) -> Result<Timestamp, StepError>,
     ) -> Result<Vec<Part>, ControlError> {
-        let (mut cut, began_ns) = (RestorePoint::default(), self.runtime.now_ns());
+        let mut cut = RestorePoint::default();
+        let began_ns = self.runtime.now_ns();
         let mut timeline = self.lineage().await?.current.id;
         loop {
             let mut waits = "its partitions are being split".to_owned();
@@ -215,7 +217,8 @@ mod tests {
     #[test]
     fn a_restore_point_covers_the_children_of_its_partitions() {
         let row = |lower: &[u8], upper: Option<&[u8]>| {
-            let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
+            let lower = lower.to_vec();
+            let upper = upper.map(<[u8]>::to_vec);
             PartitionRow { lower, upper, ..PartitionRow::catalogue(Vec::new()) }
         };
         let mut cut = RestorePoint::default();

@@ -90,8 +90,11 @@ impl BackupController<'_> {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             control.runtime.set_task_name("archive_survey");
-            let (_end, retry, backups) = (control.begin_work(), control.retry(), control.backups());
-            let (surveys, mut surveyor) = (&backups.recoveries.surveys, Surveyor::default());
+            let _end = control.begin_work();
+            let retry = control.retry();
+            let backups = control.backups();
+            let surveys = &backups.recoveries.surveys;
+            let mut surveyor = Surveyor::default();
             while !control.is_closing() && control.catalogue.check(tenure).is_ok() {
                 let number = surveys.begun_count.get() + 1;
                 surveys.begun_count.set(number);
@@ -251,7 +254,8 @@ impl BackupController<'_> {
             .iter()
             .filter_map(|row| Some((row.table, earliest_ms(row, now_ms)?)))
             .collect();
-        let (view, mut tables) = (self.catalogue.view().await?, SortedMap::new());
+        let view = self.catalogue.view().await?;
+        let mut tables = SortedMap::new();
         let earlier = std::mem::take(&mut surveyor.times);
         for row in view.rows(Subset::All) {
             self.runtime.yield_if_due().await;
@@ -331,7 +335,8 @@ impl BackupController<'_> {
             None => self.fresh_findings().await,
         };
         let findings = findings.ok_or_else(not_surveyed)?;
-        let (mut restorable, now_ns) = (Restorable::clone(&findings.restorable), self.runtime.now_ns());
+        let mut restorable = Restorable::clone(&findings.restorable);
+        let now_ns = self.runtime.now_ns();
         let mut reasons = self.recoveries.wait_reasons.borrow_mut();
         reasons.retain(|_, (found_ns, _)| now_ns - *found_ns < WAIT_REASON_TTL.as_nanos() as u64);
         for table in &mut restorable.tables {

@@ -34,7 +34,8 @@ const AUDIT: &str = "audit";
 impl Catalogue {
     /// See [`crate::Control::audited`].
     pub async fn audited<T>(&self, event: Event, request: impl Future<Output = T>) -> (T, Option<Event>) {
-        let (pending, current) = (Rc::new(RefCell::new(Some(event))), &self.trails.current);
+        let pending = Rc::new(RefCell::new(Some(event)));
+        let current = &self.trails.current;
         let mut request = pin!(request);
         let scoped = poll_fn(|context| {
             let outer = current.replace(Some(Rc::clone(&pending)));
@@ -126,7 +127,8 @@ impl Catalogue {
         events: Vec<Event>,
         mut changes: Vec<RowChange>,
     ) -> Result<(), ControlError> {
-        let ((writer, mut head), mut lines) = (self.lock_trail(tenure, trail).await?, String::new());
+        let (writer, mut head) = self.lock_trail(tenure, trail).await?;
+        let mut lines = String::new();
         for event in events {
             lines += &head.append(trail, &event.encode());
             self.runtime.yield_if_due().await;

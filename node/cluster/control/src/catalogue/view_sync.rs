@@ -86,7 +86,8 @@ impl Catalogue {
 
     /// The partitions whose tables have no row.
     pub async fn partitions_without_table(&self) -> Result<Vec<PartitionRow>, ControlError> {
-        let (view, mut rows) = (self.view().await?, Vec::new());
+        let view = self.view().await?;
+        let mut rows = Vec::new();
         for &subset in view.index.keys() {
             self.runtime.yield_if_due().await;
             if matches!(subset, Subset::Table(id) if view.status(id).is_none()) {

@@ -51,7 +51,9 @@ impl GroupController<'_> {
         lost: ReplicaDescriptor,
         to: ShardAddr,
     ) -> Result<(), StepError> {
-        let (partition, generation, kind) = (row.id, row.generation, MemberKind::Storage);
+        let partition = row.id;
+        let generation = row.generation;
+        let kind = MemberKind::Storage;
         let command = Command::Replace(ReplaceMember { partition, generation, lost: lost.member, to, kind });
         if row.unmade.iter().any(|member| *member != lost.member)
             && !self.runtime.mutant_enabled(crate::mutants::LEADERLESS_GROUP_LOCKED)
@@ -72,7 +74,8 @@ impl GroupController<'_> {
         hold: &GroupGuard,
     ) -> Result<(), StepError> {
         assert_eq!(hold.id, row.id, "a command holds the lock of its own group");
-        let (mut failures, mut backoff) = (0, Backoff::new(COMMAND_BACKOFF, COMMAND_BACKOFF_MAX));
+        let mut failures = 0;
+        let mut backoff = Backoff::new(COMMAND_BACKOFF, COMMAND_BACKOFF_MAX);
         loop {
             let error = match self.send_command(row, command).await {
                 Ok(None) => return Ok(()),

@@ -37,7 +37,8 @@ impl GroupController<'_> {
         row: &PartitionRow,
         descriptors: Vec<ReplicaDescriptor>,
     ) -> Result<(), StepError> {
-        let (waiting, own) = (&self.row_updates.waiting, (tenure, row.generation, descriptors));
+        let waiting = &self.row_updates.waiting;
+        let own = (tenure, row.generation, descriptors);
         waiting.borrow_mut().insert(row.id, own.clone());
         let _dequeue = scopeguard::guard((), |()| drop(waiting.borrow_mut().remove(&row.id)));
         let _writer = self.row_updates.writer.lock().await;

@@ -69,7 +69,8 @@ impl HealthController<'_> {
     /// Takes the replicas that were lost with a drive out of a partition's voters. Describes the partition if it cannot
     /// recover by itself.
     fn discount_lost(self, partition: &mut EndangeredPartition) -> Option<String> {
-        let (id, lost) = (partition.partition, self.control.rejoins().lost_on(partition.partition));
+        let id = partition.partition;
+        let lost = self.control.rejoins().lost_on(partition.partition);
         let count = partition.lost.iter().filter(|node| lost.contains(node)).count();
         partition.voters = partition.voters.saturating_sub(count as u8);
         (count > 1).then(|| {
@@ -108,7 +109,8 @@ impl HealthController<'_> {
     }
 
     pub(super) fn state_of(self, census: &Census) -> ClusterState {
-        let (now_ns, now_ms) = (self.runtime.now_ns(), self.control.now_ms());
+        let now_ns = self.runtime.now_ns();
+        let now_ms = self.control.now_ms();
         let known = self.reports.nodes(now_ns);
         let nodes = known.into_iter().map(|node| NodeState {
             address: address_of(&node.row),
@@ -174,7 +176,8 @@ impl HealthController<'_> {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             control.runtime.set_task_name("census");
-            let (_end, retry) = (control.begin_work(), control.retry());
+            let _end = control.begin_work();
+            let retry = control.retry();
             let mut dead = DeadNodes::default();
             while !control.is_closing() && control.catalogue.check(tenure).is_ok() {
                 if !control.health().awaits_reports() {
@@ -217,7 +220,8 @@ impl HealthController<'_> {
 
     /// Does a part of the recount, so that other readers get the view in between. Returns whether nothing is left.
     async fn count_batch(self, counter: &mut Counter) -> Result<bool, ControlError> {
-        let (mut view, slices) = (self.catalogue.view().await?, Slices::new(self.runtime));
+        let mut view = self.catalogue.view().await?;
+        let slices = Slices::new(self.runtime);
         counter.stale_subsets.extend(self.health.take_changed_nodes().into_iter().map(Subset::Node));
         counter.follow(&mut view);
         if let Some(&subset) = counter.stale_subsets.first() {
@@ -324,7 +328,8 @@ impl HealthController<'_> {
 /// The status message for a node that is up but accepts no more replicas on some or all shards.
 fn no_capacity_message(node: &KnownNode) -> Option<String> {
     let full = node.shards.iter().filter(|load| is_full(load)).count();
-    let (id, all) = (node.row.id, node.shards.len());
+    let id = node.row.id;
+    let all = node.shards.len();
     let scope = if full < all { format!(" on {full} of its {all} shards") } else { String::new() };
     let applies = full > 0 && node.status == NodeStatus::Up;
     let advice = "delete items or tables, add disk space, or add a node to its zone";

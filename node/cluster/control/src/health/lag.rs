@@ -100,7 +100,8 @@ mod tests {
     fn counted(tracker: &mut LagTracker, is_streaming: bool, lags_ms: &[u64]) -> String {
         let sample = |lag_ms: &u64| {
             let chosen = Slot(tracker.chosen.map_or(100 * RATE, |history| history[0].0 + RATE));
-            let (place, durable) = (ShardAddr::default(), Slot(chosen.0 - lag_ms * RATE / 1000));
+            let place = ShardAddr::default();
+            let durable = Slot(chosen.0 - lag_ms * RATE / 1000);
             tracker.sample(chosen, &[FollowerProgress { place, durable, is_streaming, is_reachable: true }]);
             if tracker.out_of_sync().count() == 0 { '+' } else { '-' }
         };

@@ -60,7 +60,8 @@ impl Monitor {
     /// The monitor of a shard that has just been opened.
     pub fn new<D: Disk, R: Runtime>(own: ShardAddr, shard: &Shard<D, R>, now_ns: u64) -> Monitor {
         let (trackers, pending, cursor, log_due_ns, latest) = Default::default();
-        let (led_watch, restarted_ns) = (shard.watch_led(), shard.has_replicated_data().then_some(now_ns));
+        let led_watch = shard.watch_led();
+        let restarted_ns = shard.has_replicated_data().then_some(now_ns);
         Monitor {
             own,
             led_watch,
@@ -129,7 +130,8 @@ impl Monitor {
             let replica = replica.unwrap_or_default();
             self.track(shard, id, &replica);
             self.add_lag(id, &replica, now_ns, sample);
-            let (tracker, health) = (self.trackers.get(&id), &mut sample.health);
+            let tracker = self.trackers.get(&id);
+            let health = &mut sample.health;
             for (place, condition) in tracker.into_iter().flat_map(LagTracker::out_of_sync) {
                 health.replicas.push(problem(id, place, condition));
                 sample.lagging_count += 1;

@@ -110,7 +110,8 @@ impl HealthController<'_> {
     }
 
     fn peers(self, known: Vec<KnownNode>, request: &AskRebuild) -> SortedMap<NodeId, Peer> {
-        let (now_ns, now_ms) = (self.runtime.now_ns(), self.control.now_ms());
+        let now_ns = self.runtime.now_ns();
+        let now_ms = self.control.now_ms();
         let started_ns = now_ns.saturating_sub(request.uptime_ms.saturating_mul(1_000_000));
         let awaited_ms = (self.control.replace_after)().max(RETURN_TIMEOUT).as_millis() as u64;
         let seen: Option<BTreeSet<NodeId>> =

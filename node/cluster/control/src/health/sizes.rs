@@ -13,7 +13,8 @@ impl HealthController<'_> {
     pub(crate) async fn measure_tables(self, request: &MeasureTables) -> Result<TableSizes, ControlError> {
         self.control.registry().check_ready(self.catalogue.tenure()?)?;
         self.until_reported().await;
-        let (view, mut sizes) = (self.catalogue.view().await?, Vec::new());
+        let view = self.catalogue.view().await?;
+        let mut sizes = Vec::new();
         for name in &request.names {
             self.runtime.yield_if_due().await;
             sizes.push(match view.table_named(name) {

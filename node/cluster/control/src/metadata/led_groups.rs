@@ -67,8 +67,8 @@ impl LedGroups {
         let state = self.state();
         let changes = state.changes.range((Excluded(query.after), Unbounded));
         let mut reported: Vec<PartitionId> = changes.rev().take(LED_CHANGES_MAX).map(|(_, &id)| id).collect();
-        let (behind, before) =
-            (state.groups.range((Excluded(query.turn), Unbounded)), state.groups.range(..=query.turn));
+        let behind = state.groups.range((Excluded(query.turn), Unbounded));
+        let before = state.groups.range(..=query.turn);
         let others = behind.chain(before).map(|(&id, _)| id).filter(|id| !reported.contains(id));
         let left = if mutant_enabled(REPORTED_ONCE) { 0 } else { LED_GROUPS_MAX - reported.len() };
         let in_turn: Vec<PartitionId> = others.take(left).collect();
@@ -102,7 +102,8 @@ impl State {
 
     fn put(&mut self, shard: ShardId, reported: PartitionLocation) {
         self.count += 1;
-        let (id, group) = (reported.word.partition, Group { shard, change: self.count, reported });
+        let id = reported.word.partition;
+        let group = Group { shard, change: self.count, reported };
         if let Some(former) = self.groups.insert(id, group) {
             self.changes.remove(&former.change);
         }
@@ -111,12 +112,14 @@ impl State {
 }
 
 fn route_version_of<D: Disk, R: Runtime>(group: &Partition<D, R>) -> RouteVersion {
-    let (partition, generation) = (group.row().id, group.row().generation);
+    let partition = group.row().id;
+    let generation = group.row().generation;
     RouteVersion { partition, generation, version: group.members_version(), ballot: group.ballot() }
 }
 
 fn location_of<D: Disk, R: Runtime>(group: &Partition<D, R>, word: RouteVersion) -> PartitionLocation {
-    let (row, leader) = (group.row(), group.member());
+    let row = group.row();
+    let leader = group.member();
     let mut descriptors: Vec<ReplicaDescriptor> = group.redirect().members.descriptors().collect();
     descriptors.sort_indirect_by_key(|descriptor| descriptor.member != leader);
     let of_kind = |kind: MemberKind| -> Vec<ShardAddr> {
@@ -181,7 +184,8 @@ mod tests {
 
     #[test]
     fn a_shard_that_lost_a_group_does_not_affect_its_successors_route() {
-        let (groups, id) = (LedGroups::new(9), PartitionId(7));
+        let groups = LedGroups::new(9);
+        let id = PartitionId(7);
         put(&groups, [7, 8], 1);
         let later = |round| RouteVersion {
             partition: id,

@@ -65,7 +65,8 @@ impl<R: Runtime> MapUpdater<R> {
         for prefix in
             [tables_prefix(), nodes_prefix(), users_prefix(), security_prefix(), partitions_prefix()]
         {
-            let (upper, mut lower) = (prefix_end(&prefix), prefix);
+            let upper = prefix_end(&prefix);
+            let mut lower = prefix;
             loop {
                 let request = RangeRequest {
                     lower: &lower,

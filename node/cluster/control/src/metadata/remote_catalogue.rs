@@ -84,7 +84,9 @@ impl<R: Runtime> MapUpdater<R> {
         part: MapPart,
         waits: bool,
     ) -> Result<Synced, CallError> {
-        let (mut comparison, mut as_of, mut changed) = (Comparison::new(part), None, 0);
+        let mut comparison = Comparison::new(part);
+        let mut as_of = None;
+        let mut changed = 0;
         let mut is_stale = false;
         loop {
             let question = comparison.question(&self.map.borrow(), waits && as_of.is_none());

@@ -70,7 +70,8 @@ impl<R: Runtime> MapUpdater<R> {
     pub(super) async fn compare_route_versions(&self) {
         for turn in 0.. {
             self.until(|| self.is_whole()).await;
-            let (mut holders, map) = (self.holders(), self.nodes.map());
+            let mut holders = self.holders();
+            let map = self.nodes.map();
             // Skip former catalogue hosts.
             let keeps_all = map.catalogue.is_empty()
                 || self.runtime.mutant_enabled(crate::mutants::FORMER_HOSTS_COMPARED);

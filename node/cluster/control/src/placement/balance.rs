@@ -17,7 +17,8 @@ impl Planner<'_> {
     pub(super) async fn rebalance(&mut self) {
         let lightest = self.lightest(&self.ledger.copies);
         let new_offers = || MoveCandidates::new(self.ledger.limits(self.limits.moves_at_once));
-        let (mut offers, mut local_offers) = (new_offers(), new_offers());
+        let mut offers = new_offers();
+        let mut local_offers = new_offers();
         for (at, view) in self.view.groups.iter().enumerate() {
             self.slices.yield_if_due().await;
             if self.is_taken[at] || view.id == PartitionId::CATALOGUE {
@@ -96,7 +97,8 @@ impl Planner<'_> {
     fn move_replica(&mut self, offer: &MoveCandidate) -> Option<Step> {
         let view = &self.view.groups[offer.group];
         let group = self.ledger.group(view).ok()?;
-        let (from, busy_max) = (group.nodes[offer.descriptor], self.limits.moves_at_once);
+        let from = group.nodes[offer.descriptor];
+        let busy_max = self.limits.moves_at_once;
         if self.ledger.accounts[from].is_busy(busy_max) {
             return None;
         }
@@ -109,7 +111,8 @@ impl Planner<'_> {
         let lost = view.descriptors[offer.descriptor];
         self.ledger.release(lost.place, &weight);
         self.ledger.charge(site.place, &weight);
-        let (partition, lost) = (view.id, lost.member);
+        let partition = view.id;
+        let lost = lost.member;
         Some(Step::Replace { partition, lost, to: site.place, kind: MemberKind::Storage })
     }
 
@@ -117,7 +120,8 @@ impl Planner<'_> {
     /// same shards, and node-level balancing alone would never separate them.
     fn move_in_node(&mut self, offer: &MoveCandidate) -> Option<Step> {
         let view = &self.view.groups[offer.group];
-        let (lost, weight) = (view.descriptors[offer.descriptor], self.ledger.weight(view));
+        let lost = view.descriptors[offer.descriptor];
+        let weight = self.ledger.weight(view);
         let node = self.ledger.group(view).ok()?.nodes[offer.descriptor];
         let account = &self.ledger.accounts[node];
         if !account.is_settled || account.is_busy(self.limits.moves_at_once) {

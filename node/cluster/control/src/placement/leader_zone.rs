@@ -73,7 +73,8 @@ impl<'a> Planner<'a> {
         candidates: &[usize],
         loads: &mut LoadModel,
     ) -> Option<Step> {
-        let (leader, preferred) = (group.leader(&self.ledger)?, group.preferred(&self.ledger));
+        let leader = group.leader(&self.ledger)?;
+        let preferred = group.preferred(&self.ledger);
         let weight = self.ledger.weight(group.view);
         let cost = |at: &usize| self.ledger.copies.cost(group.nodes[*at], &weight.shares);
         let followers = (0..group.nodes.len()).filter(|&at| at != leader);
@@ -82,7 +83,8 @@ impl<'a> Planner<'a> {
             return None;
         }
         let (node, to) = self.preferred_target(group, candidates, loads)?;
-        let (partition, lost) = (group.view.id, group.view.descriptors[moved].member);
+        let partition = group.view.id;
+        let lost = group.view.descriptors[moved].member;
         let step = if moved == leader {
             Step::MoveLeader { partition, lost, to, interim: self.interim_leader(group, leader)? }
         } else {
@@ -104,7 +106,8 @@ impl<'a> Planner<'a> {
         candidates: &[usize],
         loads: &LoadModel,
     ) -> Option<(usize, ShardAddr)> {
-        let (preferred, weight) = (group.preferred(&self.ledger), self.ledger.weight(group.view));
+        let preferred = group.preferred(&self.ledger);
+        let weight = self.ledger.weight(group.view);
         let is_better = |&to: &usize| {
             preferred.is_none_or(|at| loads.gain(group.nodes[at], to, &weight.shares).is_some())
         };

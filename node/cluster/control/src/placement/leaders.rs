@@ -97,7 +97,8 @@ impl Planner<'_> {
             {
                 continue;
             }
-            let (from, share) = (group.nodes[leader], lead_shares(&self.ledger.weight(view)));
+            let from = group.nodes[leader];
+            let share = lead_shares(&self.ledger.weight(view));
             let ready = successors(&self.ledger, &group, leader)
                 .filter(|&successor| self.may_lead_more(&group, successor));
             let gains = ready.filter_map(|successor| {
@@ -112,7 +113,8 @@ impl Planner<'_> {
             let view = &self.view.groups[offer.group];
             let Ok(group) = self.ledger.group(view) else { continue };
             let Some(leader) = group.leader(&self.ledger) else { continue };
-            let (from, to) = (group.nodes[leader], group.nodes[offer.descriptor]);
+            let from = group.nodes[leader];
+            let to = group.nodes[offer.descriptor];
             let share = lead_shares(&self.ledger.weight(view));
             if self.ledger.leads.gain(from, to, &share).is_some()
                 && let Some(step) = self.lead(&group, leader, offer.descriptor)

@@ -67,7 +67,8 @@ mod tests {
     /// Nodes with these ids, zones and states, each with two shards.
     fn map(list: &[(u32, &str, NodeStatus)]) -> ClusterMap {
         let node = |&(id, zone, life): &(u32, &str, NodeStatus)| {
-            let (zone, host) = (zone.to_owned(), "127.0.0.1".to_owned());
+            let zone = zone.to_owned();
+            let host = "127.0.0.1".to_owned();
             let address = NodeAddress { id: NodeId(id), zone, host, port_base: 7000, shards: 2 };
             MapNode { address, store: id.into(), life }
         };

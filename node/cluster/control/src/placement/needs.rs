@@ -113,7 +113,8 @@ impl Accounting<'_> {
 
     /// Why a member must be replaced, if at all, in a group with `copies` working storage replicas.
     fn fault(&self, group: &Group<'_>, at: usize, copies: usize) -> Option<ReplaceReason> {
-        let (node, view) = (&self.accounts[group.nodes[at]], group.view);
+        let node = &self.accounts[group.nodes[at]];
+        let view = group.view;
         let descriptor = view.descriptors[at];
         let is_log = descriptor.kind == MemberKind::Log;
         match node.state {

@@ -61,7 +61,8 @@ impl Planner<'_> {
     async fn targets(&self) -> Targets {
         let ledger = &self.ledger;
         let preferred = self.preferred_loads(&self.groups_with_leader_zone().await).await;
-        let (mut cores, mut open) = (Vec::new(), Vec::new());
+        let mut cores = Vec::new();
+        let mut open = Vec::new();
         for (index, set) in self.view.copysets.all().iter().enumerate() {
             self.slices.yield_if_due().await;
             let core = |at: usize| {
@@ -91,7 +92,8 @@ impl Planner<'_> {
 
     /// The copyset that a group should move to now, and the gain per replica moved.
     fn best_target(&self, group: &Group<'_>, targets: &Targets) -> Option<(f64, [Core; REPLICAS])> {
-        let (from, load) = (cores_of(group), self.ledger.weight(group.view));
+        let from = cores_of(group);
+        let load = self.ledger.weight(group.view);
         let zone = group.leader_zone.filter(|&zone| !self.ledger.zones[zone].eligible.is_empty());
         let near = from.map(|(_, place)| self.view.copysets.indexes_of(place)).into_iter().flatten();
         // A sample that favours the least loaded: the first, one of the first four, one of the first sixteen, and so on.
@@ -141,13 +143,15 @@ impl Planner<'_> {
     /// The improvement in the balance of leaders within the group's leader zone. A partial view cannot tell.
     fn preferred_gain(&self, group: &Group<'_>, to: &[Core; REPLICAS], targets: &Targets) -> f64 {
         let Some(from) = group.preferred(&self.ledger).filter(|_| !self.view.is_partial) else { return 0.0 };
-        let (from, shares) = (group.nodes[from], self.ledger.weight(group.view).shares);
+        let from = group.nodes[from];
+        let shares = self.ledger.weight(group.view).shares;
         let to = self.node_in(to, group.leader_zone).filter(|&to| to != from);
         to.map_or(0.0, |to| targets.preferred.benefit(from, &shares) - targets.preferred.cost(to, &shares))
     }
 
     fn move_group(&mut self, group: &Group<'_>, to: &[Core; REPLICAS], preferred: &mut LoadModel) -> Step {
-        let (from, load) = (cores_of(group), self.ledger.weight(group.view));
+        let from = cores_of(group);
+        let load = self.ledger.weight(group.view);
         self.node_in(&from, group.leader_zone)
             .into_iter()
             .for_each(|node| preferred.take(node, &load.shares));

@@ -49,7 +49,8 @@ impl Planner<'_> {
         if leader == descriptor {
             return Ok(self.hand_over(group, leader));
         }
-        let (lost, node) = (group.view.descriptors[descriptor], group.nodes[descriptor]);
+        let lost = group.view.descriptors[descriptor];
+        let node = group.nodes[descriptor];
         let is_log = lost.kind == MemberKind::Log;
         // These are not urgent.
         let is_move = matches!(fault, ReplaceReason::Crowded | ReplaceReason::Leaving);
@@ -90,7 +91,8 @@ impl Planner<'_> {
             self.ledger.release(lost.place, &weight);
         }
         self.ledger.charge(to, &weight);
-        let (partition, lost) = (group.view.id, lost.member);
+        let partition = group.view.id;
+        let lost = lost.member;
         Ok(Some(Step::Replace { partition, lost, to, kind: MemberKind::Storage }))
     }
 
@@ -102,7 +104,8 @@ impl Planner<'_> {
         busy_max: u32,
         may: &dyn Fn(ShardAddr) -> bool,
     ) -> Result<Candidate, Obstacle> {
-        let (members, weight) = (&group.view.descriptors, self.ledger.weight(group.view));
+        let members = &group.view.descriptors;
+        let weight = self.ledger.weight(group.view);
         let [one, other] = [1, 2].map(|offset| members[(lost + offset) % members.len()].place);
         let cores = self.view.copysets.partners(one).filter(|partners| partners.contains(&other)).flatten();
         let mut obstacle = Obstacle::NoNode;
@@ -117,7 +120,8 @@ impl Planner<'_> {
 
     /// The best two cores that form a copyset with a group's only member.
     fn partners_in_copyset(&self, group: &Group<'_>) -> Result<[ShardAddr; 2], Obstacle> {
-        let (weight, mut obstacle) = (self.ledger.weight(group.view), Obstacle::NoNode);
+        let weight = self.ledger.weight(group.view);
+        let mut obstacle = Obstacle::NoNode;
         let cost =
             |core| self.ledger.site_at(core, &weight, self.limits.repairs_at_once).map(|site| site.cost);
         let costs = self.view.copysets.partners(group.view.descriptors[0].place).filter_map(|partners| {
@@ -145,7 +149,8 @@ impl Planner<'_> {
     fn partners_anywhere(&self, group: &Group<'_>) -> Result<Option<[ShardAddr; 2]>, Reason> {
         let weight = self.ledger.weight(group.view);
         let own = self.ledger.accounts[group.nodes[0]].zone;
-        let (mut sites, mut is_busy) = (Vec::new(), false);
+        let mut sites = Vec::new();
+        let mut is_busy = false;
         for zone in (0..self.ledger.zones.len()).filter(|&zone| zone != own) {
             match self.ledger.site_in(zone, &weight, self.limits.repairs_at_once, &|_| true) {
                 Ok(site) => sites.push(site),

@@ -32,7 +32,8 @@ fn six_nodes() -> World {
 
 #[test]
 fn every_pass_of_a_plan_yields_after_a_few_groups() {
-    let (world, runtime) = (six_nodes(), DynRuntime::new(TestRuntime::new(1)));
+    let world = six_nodes();
+    let runtime = DynRuntime::new(TestRuntime::new(1));
     let mut planning = pin!(plan_in_slices(&world.view, &world.limits, Slices::new(&runtime)));
     let mut context = Context::from_waker(Waker::noop());
     let yields = (0..).take_while(|_| planning.as_mut().poll(&mut context).is_pending()).count();
@@ -43,7 +44,8 @@ fn every_pass_of_a_plan_yields_after_a_few_groups() {
 #[test]
 fn a_node_that_stays_away_is_replaced_and_one_that_comes_back_is_not() {
     let mut world = six_nodes();
-    let (before, lost) = (world.copies(), world.copies_on(3));
+    let before = world.copies();
+    let lost = world.copies_on(3);
     for _ in 0..4 {
         world.set_status(3, DOWN);
         world.add_log_replicas();
@@ -185,7 +187,8 @@ fn a_log_replica_that_runs_out_of_room_is_replaced_at_once() {
 #[test]
 fn a_full_log_replica_causes_readmission_instead_of_a_rebuild() {
     let mut world = six_nodes();
-    let (before, lost) = (world.copies(), world.copies_on(3));
+    let before = world.copies();
+    let lost = world.copies_on(3);
     world.set_status(3, DOWN);
     world.add_log_replicas();
     // It was only briefly unreachable, and other replicas are lagging too.
@@ -241,7 +244,8 @@ fn the_most_endangered_groups_come_first() {
     world.set_status(2, NodeStatus::Gone);
     world.set_status(3, NodeStatus::Gone);
     let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
-    let (storage, log) = (MemberKind::Storage, MemberKind::Log);
+    let storage = MemberKind::Storage;
+    let log = MemberKind::Log;
     for (id, descriptors) in [
         (10, [(1, storage), (5, storage), (3, storage)]),
         (11, [(1, storage), (5, storage), (6, log)]),
@@ -466,7 +470,8 @@ fn two_members_in_one_zone_are_separated() {
         descriptor.place.node = NodeId(node);
     }
     group.leader = Some(group.descriptors[1].member);
-    let (partition, lost) = (group.id, group.descriptors[0].member);
+    let partition = group.id;
+    let lost = group.descriptors[0].member;
     let steps = copying(&world.settle());
     let parts = |step: &Step| match *step {
         Step::Replace { partition: of, lost: leaves, .. } => (of, leaves) == (partition, lost),

@@ -164,7 +164,8 @@ impl NodeController<'_> {
         let lock = self.catalogue.lock().await?;
         let state = self.control.health().describe_cluster().await?;
         self.check_ready(lock.tenure)?;
-        let (known, since_ms) = (self.reports.nodes(self.runtime.now_ns()), self.control.now_ms());
+        let known = self.reports.nodes(self.runtime.now_ns());
+        let since_ms = self.control.now_ms();
         let full = known.iter().filter(|node| node.shards.iter().all(is_full)).map(|node| node.row.id);
         check_drain(&state, &Vec::from_iter(full), ids).map_err(ControlError::Invalid)?;
         let rows: Vec<NodeRow> = known

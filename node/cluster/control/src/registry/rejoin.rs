@@ -83,7 +83,8 @@ impl<'a> RejoinController<'a> {
 
     /// The running nodes that are known to have lost their replica of a partition.
     pub(crate) fn lost_on(self, id: PartitionId) -> Vec<NodeId> {
-        let (rejoining, tenure) = (self.rejoining.borrow(), self.catalogue.tenure().ok());
+        let rejoining = self.rejoining.borrow();
+        let tenure = self.catalogue.tenure().ok();
         let lost =
             rejoining.iter().filter(|(_, known)| Some(known.tenure) == tenure && known.lost.contains(&id));
         lost.map(|(at, _)| at.node).filter(|&node| !self.control.is_offline(node)).collect()
@@ -145,7 +146,9 @@ impl<'a> RejoinController<'a> {
             known.lost =
                 rows.iter().filter(is_here).map(|row| row.id).filter(|id| known.lost.contains(id)).collect();
         }
-        let (mut waits, mut replaced, mut gone) = (Ok(()), false, Vec::new());
+        let mut waits = Ok(());
+        let mut replaced = false;
+        let mut gone = Vec::new();
         let checks = rows.iter().map(|row| self.replace_member(tenure, row, at, &unfinished));
         for (row, found) in rows.iter().zip(at_most(GROUPS_AT_ONCE, checks).await) {
             match found {

@@ -56,7 +56,8 @@ impl NodeController<'_> {
     /// The dead nodes whose zone has a node that is up. If a whole zone is unreachable, the network is the likelier cause.
     fn candidates(self) -> Vec<NodeRow> {
         let now_ns = self.runtime.now_ns();
-        let (known, dead) = (self.reports.nodes(now_ns), self.reports.dead_nodes(now_ns));
+        let known = self.reports.nodes(now_ns);
+        let dead = self.reports.dead_nodes(now_ns);
         let rows = known.iter().map(|node| &node.row);
         let ignores_zones = self.runtime.mutant_enabled(mutants::UNREACHABLE_ZONE_RETIRED);
         let up = rows.clone().filter(|row| row.life == NodeStatus::Up || ignores_zones);

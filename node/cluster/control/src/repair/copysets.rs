@@ -35,7 +35,8 @@ impl RepairController<'_> {
         {
             return Ok(Rc::clone(&cached.copysets));
         }
-        let (mut usage, slices) = (Usage::default(), Slices::new(self.runtime));
+        let mut usage = Usage::default();
+        let slices = Slices::new(self.runtime);
         // The catalogue may have no row of its own.
         let members = self.catalogue.partition().redirect().members;
         usage.add(PartitionId::CATALOGUE, &Vec::from_iter(members.descriptors()));
@@ -57,10 +58,12 @@ impl RepairController<'_> {
         relocation: Relocation,
         hold: &GroupGuard,
     ) -> Result<(), StepError> {
-        let (groups, kind) = (self.control.groups(), MemberKind::Storage);
+        let groups = self.control.groups();
+        let kind = MemberKind::Storage;
         for (lost, to) in relocation.moves() {
             let Some(row) = self.catalogue.partition_row(partition).await? else { return Ok(()) };
-            let (generation, (leader, members)) = (row.generation, groups.leader_of(&row).await?);
+            let generation = row.generation;
+            let (leader, members) = groups.leader_of(&row).await?;
             let is_healthy = |member: ReplicaDescriptor| {
                 member.kind == kind && !self.control.is_offline(member.place.node)
             };

@@ -42,10 +42,13 @@ impl RepairController<'_> {
     pub(crate) async fn view(self) -> Result<View, ControlError> {
         // In this order, a step that ends meanwhile is in the list, in the rows, or in both.
         let in_flight = self.control.changes.steps();
-        let (catalogue, slices) = (self.catalogue.view().await?, Slices::new(self.runtime));
-        let (nodes, mut zones) = (self.node_views(), HashMap::new());
+        let catalogue = self.catalogue.view().await?;
+        let slices = Slices::new(self.runtime);
+        let nodes = self.node_views();
+        let mut zones = HashMap::new();
         let selected = self.select(&catalogue, &nodes, &in_flight).await;
-        let (now_ms, survey) = (self.control.now_ms(), self.survey);
+        let now_ms = self.control.now_ms();
+        let survey = self.survey;
         let overdue_after = (self.control.replace_after)().saturating_add(RETURN_TIMEOUT);
         let steps: HashSet<PartitionId> = in_flight.iter().map(|step| step.partition()).collect();
         let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < TRANSFER_BACKOFF.as_millis() as u64;
@@ -111,7 +114,8 @@ impl RepairController<'_> {
         nodes: &[NodeView],
         in_flight: &[Step],
     ) -> Option<BTreeSet<PartitionId>> {
-        let (survey, slices) = (self.survey, Slices::new(self.runtime));
+        let survey = self.survey;
+        let slices = Slices::new(self.runtime);
         let count = catalogue.ids(Subset::All).len();
         if count <= GROUPS_PLANNED_MAX {
             survey.unexamined.set(0);

@@ -75,8 +75,8 @@ impl ReplicaController<'_> {
         let mut event = self.replica_event(actions[0].0, table, sender);
         event.add_parameter("sourceRegion", region);
         if let Some(action) = self.denied_action(user.as_deref().unwrap_or_default(), table, actions).await? {
-            let (user, own) =
-                (user.map_or("the caller".to_owned(), |name| format!("user {name}")), &local.region);
+            let user = user.map_or("the caller".to_owned(), |name| format!("user {name}"));
+            let own = &local.region;
             let message = format!(
                 "{REPLICA_DENIED} {own}: {user} is not authorized to perform dynamodb:{action} on table {table} there"
             );

@@ -31,7 +31,8 @@ impl ReplicaController<'_> {
     }
 
     async fn serve(self, call: &ReplicaCall) -> Result<Option<GlobalTableRow>, ControlError> {
-        let (region, name) = (call.region.as_str(), &table_name(&call.table)?);
+        let region = call.region.as_str();
+        let name = &table_name(&call.table)?;
         let decode = |item: &[u8]| {
             let malformed = || ControlError::Invalid(format!("the descriptor of table {name} is malformed"));
             let descriptor = Descriptor::decode(item).ok_or_else(malformed)?;
@@ -96,8 +97,10 @@ impl ReplicaController<'_> {
 
     /// Fails if this region cannot play its part in a descriptor.
     pub(super) async fn check_descriptor(self, next: &Descriptor) -> Result<(), ControlError> {
-        let (name, local) = (&next.template.name, self.local_member(next)?);
-        let (region, table) = (&local.region, self.catalogue.table(name).await?);
+        let name = &next.template.name;
+        let local = self.local_member(next)?;
+        let region = &local.region;
+        let table = self.catalogue.table(name).await?;
         if local.state.is_leaving() {
             let Some(table) = table.filter(|_| local.state == MemberState::Deleting) else { return Ok(()) };
             if table.deletion_protection {

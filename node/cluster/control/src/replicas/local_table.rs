@@ -22,14 +22,16 @@ impl ReplicaController<'_> {
         table: &TableRow,
         edit: impl AsyncFn(&GlobalTableRow, &mut Descriptor) -> Result<(), ControlError>,
     ) -> Result<GlobalTableRow, ControlError> {
-        let (id, tables) = (self.random_id(), self.control.tables());
+        let id = self.random_id();
+        let tables = self.control.tables();
         let checked = self.sole_replica(table, id).await?;
         let mut next = checked.descriptor.clone();
         edit(&checked, &mut next).await?;
         template::validate(&next, &table.name)?;
 
         let lock = self.catalogue.lock_table(&table.name).await?;
-        let (table, now_ms) = (tables.active_table(table.name.clone()).await?, self.control.now_ms());
+        let table = tables.active_table(table.name.clone()).await?;
+        let now_ms = self.control.now_ms();
         let old = self.sole_replica(&table, id).await?;
         if old.descriptor != checked.descriptor || self.is_global(&table).await? {
             return Err(ControlError::Busy(format!("table {} is being changed; retry shortly", table.name)));
@@ -92,7 +94,9 @@ impl ReplicaController<'_> {
         if self.catalogue.table(row.name()).await?.is_some() {
             return Ok(());
         }
-        let (tenure, tables, now_ms) = (lock.tenure, self.control.tables(), self.control.now_ms());
+        let tenure = lock.tenure;
+        let tables = self.control.tables();
+        let now_ms = self.control.now_ms();
         let TableRow { name, schema, mut features, .. } = template::of_table(&row.descriptor.template);
         features.stream = features.stream.map(|stream| Stream { made_ms: now_ms, ..stream });
         features.global.iter_mut().for_each(|index| index.status = IndexStatus::Backfilling);
@@ -132,13 +136,16 @@ impl ReplicaController<'_> {
             return Ok(None);
         }
         let lock = self.catalogue.lock_table(known.name()).await?;
-        let (tenure, tables, indexes) = (lock.tenure, self.control.tables(), self.control.indexes());
+        let tenure = lock.tenure;
+        let tables = self.control.tables();
+        let indexes = self.control.indexes();
         let Some(row) = self.catalogue.global_table(known.name()).await?.filter(is_due) else {
             return Ok(None);
         };
         let old = tables.active_table(row.name().to_owned()).await?;
         let wanted = GlobalTableRow { descriptor: capacity::effective(&row), ..row.clone() };
-        let (mut table, capacity) = (old.clone(), template::index_capacity(&wanted));
+        let mut table = old.clone();
+        let capacity = template::index_capacity(&wanted);
         let is_complete = template::follow(&wanted, &mut table, self.control.now_ms());
         let mut hidden = indexes.apply_billing(&table, &capacity).await?;
         hidden.extend(tables.or_sweep(tenure, indexes.lay_out_indexes(tenure, &mut table, &capacity)).await?);

@@ -113,7 +113,8 @@ impl ReplicaController<'_> {
     ) -> Result<(), ControlError> {
         // In a cluster without encryption, SSESpecification was accepted without effect and binds no other region.
         let next = Descriptor { has_sse: next.has_sse && self.is_encrypted().await?, ..next.clone() };
-        let (local, table) = (self.regions()?.local_region(), &next.template.name);
+        let local = self.regions()?.local_region();
+        let table = &next.template.name;
         let check = async |member: &Member| {
             if local.as_ref() == Some(&member.region) {
                 // An earlier request of another region is not the cause of what follows.
@@ -196,7 +197,8 @@ impl ReplicaController<'_> {
         next: Descriptor,
         timeout: Duration,
     ) -> Result<Option<GlobalTableRow>, ControlError> {
-        let (next, orderer) = (membership::seal(row, next), membership::orderer(row));
+        let next = membership::seal(row, next);
+        let orderer = membership::orderer(row);
         template::validate(&next, row.name())?;
         let updated = if orderer.id == row.own {
             self.update(row, |row| membership::accept(row, next.clone(), self.control.now_ms())).await?

@@ -113,7 +113,8 @@ impl ReplicaController<'_> {
     /// If a table that is being created is a replica, makes its partitions reject writes until it is backfilled.
     pub(crate) async fn configure_new(self, table: &TableRow) -> Result<(), StepError> {
         let Some(row) = self.row_of(table).await? else { return Ok(()) };
-        let (config, partitions) = (progress::config(&row), self.catalogue.partitions_of(table).await?);
+        let config = progress::config(&row);
+        let partitions = self.catalogue.partitions_of(table).await?;
         let sent =
             at_most(GROUPS_AT_ONCE, partitions.iter().map(|partition| self.configure(partition, &config)));
         sent.await.into_iter().try_for_each(|result| result.map(drop))
@@ -130,7 +131,8 @@ impl ReplicaController<'_> {
         if self.runtime.mutant_enabled(mutants::FIRST_WATERMARK_NOT_CLOSED) {
             config.closed = Timestamp(0);
         }
-        let (config, partitions) = (&config, self.catalogue.partitions_of(table).await?);
+        let config = &config;
+        let partitions = self.catalogue.partitions_of(table).await?;
         let is_unchanged =
             responses.is_complete && is_steady(row) && self.are_unchanged(&partitions, responses).await;
         let floor = responses.reports().map(|report| report.floor).min().unwrap_or_default();
@@ -183,7 +185,8 @@ impl ReplicaController<'_> {
         config: &ReplicationConfig,
         state: &mut PartitionState,
     ) -> Result<(), StepError> {
-        let (wanted, mut result) = ((config.version, config.horizon), Ok(()));
+        let wanted = (config.version, config.horizon);
+        let mut result = Ok(());
         if state.acknowledged != wanted {
             let sent = self.configure(partition, config).await;
             result = sent.map(|last_write| (state.acknowledged, state.last_write) = (wanted, last_write));

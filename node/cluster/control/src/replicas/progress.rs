@@ -122,7 +122,8 @@ pub(super) fn finish_backfill(row: &mut GlobalTableRow, now_ms: u64) {
 
 /// How the local replica ends, if it is time. The last replica is never deleted as a side effect.
 pub(super) fn exit(row: &GlobalTableRow) -> Option<Exit> {
-    let (state, mut peers) = (row.local().state, row.links.iter().filter(|link| !is_lost(link)).peekable());
+    let state = row.local().state;
+    let mut peers = row.links.iter().filter(|link| !is_lost(link)).peekable();
     let is_drained = |link: &Link| {
         let watermark =
             if state == MemberState::Deleting { link.outbound } else { link.outbound.min(link.inbound) };

@@ -58,9 +58,11 @@ impl ReplicaController<'_> {
         }
         let signal = Rc::new(Signal::default());
         self.replicas.tasks.borrow_mut().insert(key.clone(), Rc::clone(&signal));
-        let (control, own) = (Rc::clone(self.control), Rc::clone(&signal));
+        let control = Rc::clone(self.control);
+        let own = Rc::clone(&signal);
         self.runtime.spawn(async move {
-            let (_work, replicas) = (control.begin_work(), control.replicas());
+            let _work = control.begin_work();
+            let replicas = control.replicas();
             unless(
                 control.catalogue.tenure_ended.notified(),
                 Box::pin(replicas.reconcile(tenure, &key.1, &own)),
@@ -74,11 +76,14 @@ impl ReplicaController<'_> {
     /// Runs until the table is no longer global, or the tenure ends.
     async fn reconcile(self, tenure: Tenure, name: &str, signal: &Signal) {
         let Ok(interval) = self.regions().map(Regions::interval) else { return };
-        let (total, counted) = (&self.replicas.partition_count, Cell::new(0));
+        let total = &self.replicas.partition_count;
+        let counted = Cell::new(0);
         let count = |partitions| total.set(total.get() + partitions - counted.replace(partitions));
         let _uncount = scopeguard::guard((), |()| count(0));
         let pause_min = interval / ROUNDS_PER_INTERVAL_MAX;
-        let (retry, mut responses, mut pause) = (self.control.retry(), Responses::default(), pause_min);
+        let retry = self.control.retry();
+        let mut responses = Responses::default();
+        let mut pause = pause_min;
         while !self.control.is_closing() && self.catalogue.check(tenure).is_ok() {
             match self.round(name, signal, &mut responses).await {
                 Ok(true) if !signal.is_woken.get() => return,
@@ -120,7 +125,8 @@ impl ReplicaController<'_> {
         let polled_ms = self.control.now_ms();
         let totals = self.poll_partitions(&table, &row, responses).await?;
         let polled = totals.error.clone().map_or(Ok(()), Err);
-        let (has_news, timeout) = (signal.has_news.take(), self.regions()?.interval() * CALL_INTERVALS);
+        let has_news = signal.has_news.take();
+        let timeout = self.regions()?.interval() * CALL_INTERVALS;
         let call = |link: &Link| {
             let invites = membership::orderer(&row).id == row.own && membership::is_invited(&row, link.peer);
             let read = if has_news { ReplicaRequest::Notify } else { ReplicaRequest::Read };
@@ -174,7 +180,8 @@ impl ReplicaController<'_> {
     ) -> Result<GlobalTableRow, ControlError> {
         let awaits_indexes = !known.is_backfilled
             && self.catalogue.table(known.name()).await?.as_ref().is_some_and(has_index_in_flight);
-        let (now_ms, mut deletes) = (self.control.now_ms(), false);
+        let now_ms = self.control.now_ms();
+        let mut deletes = false;
         let checks_counters = !self.runtime.mutant_enabled(mutants::ROLLBACK_COUNTER_IGNORED);
         let step = |row: &mut GlobalTableRow| {
             edit(row);

@@ -35,7 +35,8 @@ impl ReplicaController<'_> {
         deadline: Deadline,
     ) -> Result<GlobalTableRow, ControlError> {
         let table = self.control.tables().active_table(table_name(&request.table)?).await?;
-        let (name, row) = (&table.name, self.row_of(&table).await?);
+        let name = &table.name;
+        let row = self.row_of(&table).await?;
         if let (ReplicaChange::Disassociate(region), Some(row)) = (&request.change, &row)
             && row.detached.is_some()
             && *region == row.local().region
@@ -163,7 +164,8 @@ impl ReplicaController<'_> {
         call: u64,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let (deadline, row) = (self.deadline(max_wait), self.row(&table.name).await?);
+        let deadline = self.deadline(max_wait);
+        let row = self.row(&table.name).await?;
         let row = self.leave(&row, &row.local().region, MemberState::Deleting, deadline).await?;
         if !row.is_global() {
             return self.control.delete_table_in_call(&table.name, Some(call), self.left(deadline)).await;
@@ -218,7 +220,8 @@ impl ReplicaController<'_> {
         name: &str,
         change: &SharedChange<'_>,
     ) -> Result<(TableRow, Option<Completion>), ControlError> {
-        let (tables, deadline) = (self.control.tables(), self.deadline(SETTINGS_TIMEOUT));
+        let tables = self.control.tables();
+        let deadline = self.deadline(SETTINGS_TIMEOUT);
         let edit = async |row: &GlobalTableRow, next: &mut Descriptor| {
             let mut table = tables.active_table(name.to_owned()).await?;
             // An invalid request must change nothing.
@@ -265,7 +268,8 @@ fn add_member(next: &mut Descriptor, region: &str, overrides: &Overrides) -> Res
         return Err(name_taken(&next.template.name, region));
     }
     check_stable(&next.template.name, next.members.iter())?;
-    let (id, state) = (next.next_id, MemberState::Joining);
+    let id = next.next_id;
+    let state = MemberState::Joining;
     next.members.push(Member { id, region: region.to_owned(), state, overrides: Overrides::default() });
     next.next_id += 1;
     template::override_settings(next, region, overrides)
@@ -286,7 +290,8 @@ fn check_none_lost(row: &GlobalTableRow) -> Result<(), ControlError> {
 /// Only one replica is added or removed at a time.
 fn check_stable<'a>(table: &str, mut members: impl Iterator<Item = &'a Member>) -> Result<(), ControlError> {
     let Some(member) = members.find(|member| member.state != MemberState::Active) else { return Ok(()) };
-    let (region, verb) = (&member.region, if member.state.is_leaving() { "removed" } else { "created" });
+    let region = &member.region;
+    let verb = if member.state.is_leaving() { "removed" } else { "created" };
     Err(ControlError::Busy(format!(
         "the replica of table {table} in {region} is being {verb}; wait for that to finish"
     )))

@@ -292,7 +292,8 @@ fn settings_of(capacity: &Capacity) -> SettingsChange {
 
 /// The throughput and the settings of the local replica.
 pub(super) fn local_settings(row: &GlobalTableRow) -> (Option<Throughput>, SettingsChange) {
-    let (template, overrides) = (&row.descriptor.template, &row.local().overrides);
+    let template = &row.descriptor.template;
+    let overrides = &row.local().overrides;
     let mut settings = settings_of(&capacity_of(template));
     settings.class = overrides.class.or(template.settings.class);
     settings.on_demand_max.read_units =
@@ -313,14 +314,16 @@ pub(super) fn index_capacity(row: &GlobalTableRow) -> IndexCapacity {
 
 /// Gives a replica's table its settings, and starts at most one index change. Returns whether no other is needed.
 pub(super) fn follow(row: &GlobalTableRow, table: &mut TableRow, now_ms: u64) -> bool {
-    let (template, (throughput, settings)) = (&row.descriptor.template, local_settings(row));
+    let template = &row.descriptor.template;
+    let (throughput, settings) = local_settings(row);
     if table.throughput != throughput {
         table.pay_by(throughput, now_ms);
     }
     table.settings.change(settings, now_ms);
     table.features.expiry.clone_from(&template.features.expiry);
-    let (wanted, present, is_idle) =
-        (shared_indexes(template), shared_indexes(table), !has_index_in_flight(table));
+    let wanted = shared_indexes(template);
+    let present = shared_indexes(table);
+    let is_idle = !has_index_in_flight(table);
     let mut deletable =
         table.features.global.iter_mut().filter(|index| is_idle || index.status == IndexStatus::Backfilling);
     if let Some(obsolete) = deletable.find(|index| !wanted.contains(&shared_index(index))) {

@@ -67,7 +67,8 @@ fn one_stalled_feed_holds_every_horizon_and_its_overflow_starts_one_round() {
     }
     let request = AskCatchUp { lag_ms_max: 2000, age_ms_max: 5000 };
     let is_behind = |at| world.run(world.control(at).catch_up(request)).unwrap().is_behind;
-    let (sender, receiver) = (world.row("b").links.remove(1), world.row("c").links.remove(1));
+    let sender = world.row("b").links.remove(1);
+    let receiver = world.row("c").links.remove(1);
     assert!(sender.lag_ms > 15_000 && receiver.inbound_lag_ms > Some(15_000), "{sender:?} {receiver:?}");
     assert!(receiver.awaits_dropped_writes() && is_behind("c") && !is_behind("a"));
     world.stalled.set("");
@@ -297,7 +298,8 @@ fn forks_refuse_each_other() {
 #[test]
 fn replicas_count_as_equal_only_once_every_partition_is_compared() {
     let result = |parts: &[(u64, u64)]| {
-        let (mut totals, mut link) = (LinkTotals::default(), Link::default());
+        let mut totals = LinkTotals::default();
+        let mut link = Link::default();
         for &(finished_ms, differences) in parts {
             let verification = Some(Verification { finished_ms, differences, ..Verification::default() });
             totals.add(&PeerReport { verification, ..PeerReport::default() });
@@ -321,7 +323,8 @@ fn a_new_replica_never_adopts_a_clock_that_is_an_hour_ahead() {
     let ahead = Timestamp((now_ms + 3_600_000) * 1_000_000);
     // The horizon is ahead only if all other regions are. Then the new replica waits.
     for (horizon, serves) in [(Timestamp(0), true), (ahead, false)] {
-        let (mut theirs, mut row) = (world.row("a"), world.row("b"));
+        let mut theirs = world.row("a");
+        let mut row = world.row("b");
         (theirs.horizon, theirs.links[0].outbound, theirs.clock_ms) =
             (horizon, Some(ahead), Some(ahead.0 / 1_000_000));
         progress::record_peer(&mut row, &theirs, now_ms);

@@ -72,7 +72,8 @@ struct Group {
 impl Shard {
     fn load(&self) -> ShardLoad {
         let used_bytes = u64::from(self.replicas) * PARTITION_BYTES;
-        let (partitions, leaders) = (self.replicas, self.led.len() as u32);
+        let partitions = self.replicas;
+        let leaders = self.led.len() as u32;
         ShardLoad { used_bytes, free_bytes: SHARD_BYTES - used_bytes, partitions, leaders, traffic: 0 }
     }
 }
@@ -87,7 +88,8 @@ impl Cluster {
         let shards = self.shape.shards;
         self.nodes.push(Node { zone, is_running: true, shards: vec![Shard::default(); shards.into()] });
         let id = NodeId(self.node_count());
-        let (zone, host) = (zone.to_string(), format!("node{id}.invalid"));
+        let zone = zone.to_string();
+        let host = format!("node{id}.invalid");
         NodeRow { id, zone, host, port_base: 7000, shards, store: 1, replaces: None, life, since_ms: 0 }
     }
 
@@ -105,7 +107,8 @@ impl Cluster {
     /// The nodes for the initial placement.
     pub fn views(&self) -> Vec<NodeView> {
         let view = |(id, node): (u32, &Node)| {
-            let (zone, shards) = (node.zone.to_string(), node.shards.iter().map(Shard::load).collect());
+            let zone = node.zone.to_string();
+            let shards = node.shards.iter().map(Shard::load).collect();
             NodeView { id: NodeId(id), zone, shards, status: NodeStatus::Up, since_ms: 0 }
         };
         (1..).zip(&self.nodes).map(view).collect()
@@ -120,7 +123,8 @@ impl Cluster {
     pub fn has_share(&self, id: NodeId, percent: u64) -> bool {
         let count = |&id: &NodeId| self.node(id).shards.iter().map(|shard| u64::from(shard.replicas)).sum();
         let peers = self.running_in(self.node(id).zone);
-        let (own, total): (u64, u64) = (count(&id), peers.iter().map(count).sum());
+        let own: u64 = count(&id);
+        let total: u64 = peers.iter().map(count).sum();
         own >= total / peers.len() as u64 * percent / 100
     }
 
@@ -206,7 +210,9 @@ impl Cluster {
         let changed = shard.changed.iter().take(GROUPS_CHANGED_MAX).map(describe).collect();
         let mut rotation = shard.led.range(shard.turn..);
         let led = rotation.by_ref().take(GROUPS_IN_TURN_MAX).map(describe).collect();
-        let (load, map_version, turn) = (shard.load(), shard.map_version, rotation.next().copied());
+        let load = shard.load();
+        let map_version = shard.map_version;
+        let turn = rotation.next().copied();
         self.shard(place).turn = turn.unwrap_or_default();
         HealthReport {
             report: ShardReport { place, incarnation: 1, load, map_version, changed, upto: 1, led },
@@ -288,14 +294,16 @@ impl Cluster {
     }
 
     fn replace(&mut self, at: ShardAddr, order: &ReplaceMember) -> Result<(), CallError> {
-        let (group, now_ns) = (self.led_at(at, order.partition)?, self.clock.now_ns());
+        let group = self.led_at(at, order.partition)?;
+        let now_ns = self.clock.now_ns();
         let Some(lost) = group.members.iter().position(|one| one.member == order.lost) else { return Ok(()) };
         if lost == group.leader || !self.runs(order.to) {
             return Err(refused(at, "the member leads, or its replacement is unreachable"));
         }
         let ends_ns = group.transfer.filter(|(to, _)| *to == order.to).map(|(_, ends_ns)| ends_ns);
         let ends_ns = ends_ns.unwrap_or_else(|| {
-            let (transfer_ns, shard) = (self.shape.transfer.as_nanos() as u64, self.shard(order.to));
+            let transfer_ns = self.shape.transfer.as_nanos() as u64;
+            let shard = self.shard(order.to);
             shard.receives_until_ns = shard.receives_until_ns.max(now_ns) + transfer_ns;
             shard.receives_until_ns
         });

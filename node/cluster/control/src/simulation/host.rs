@@ -101,7 +101,8 @@ impl Host {
     }
 
     fn apply(&self, key: &[u8], row: Option<&[u8]>) {
-        let (key, row) = (Bytes::from(key), row.map(Bytes::from));
+        let key = Bytes::from(key);
+        let row = row.map(Bytes::from);
         match row.clone() {
             Some(row) => self.rows.borrow_mut().insert(key.clone(), row),
             None => self.rows.borrow_mut().remove(&key),
@@ -157,8 +158,9 @@ impl CatalogueReplica for Host {
         let range =
             rows.range::<[u8], _>((Included(request.lower), request.upper.map_or(Unbounded, Excluded)));
         let items: Vec<_> = range.take(PAGE_ROWS).map(|(key, row)| (key.clone(), row.clone())).collect();
-        let (applied, scanned, last) =
-            (self.applied(), items.len(), items.last().map(|(key, _)| key.clone()));
+        let applied = self.applied();
+        let scanned = items.len();
+        let last = items.last().map(|(key, _)| key.clone());
         Box::pin(ready(Ok(Page {
             applied,
             items,

@@ -38,7 +38,8 @@ fn a_cluster_survives_a_lost_node_added_nodes_and_a_lost_zone() {
 
 #[test]
 fn a_cluster_too_large_for_one_plan_heals_with_more_steps_at_once() {
-    let (partitions, transfer) = (GROUPS_PLANNED_MAX as u64 + 1000, Duration::from_secs(1));
+    let partitions = GROUPS_PLANNED_MAX as u64 + 1000;
+    let transfer = Duration::from_secs(1);
     let mut simulation = started(Shape {
         nodes: 60,
         shards: 16,

@@ -27,7 +27,8 @@ impl SplitController<'_> {
         if self.control.is_closing() || self.splits.is_choosing.replace(true) {
             return Ok(());
         }
-        let (control, requests) = (Rc::clone(self.control), requests.requests.clone());
+        let control = Rc::clone(self.control);
+        let requests = requests.requests.clone();
         self.runtime.spawn(async move {
             let _end =
                 (control.begin_work(), scopeguard::guard((), |()| control.splits.is_choosing.set(false)));
@@ -84,7 +85,8 @@ impl SplitController<'_> {
             self.catalogue.put_table(tenure, &TableRow { is_split: true, ..table }).await?;
         }
         let left = self.catalogue.take_ids(tenure, 2).await?;
-        let (left, right) = (PartitionId(left), PartitionId(left + 1));
+        let right = PartitionId(left + 1);
+        let left = PartitionId(left);
         let split = PlannedSplit { key, left, right };
         let planned = PartitionRow { split: Some(split.clone()), ..row };
         self.catalogue.put_partition(tenure, &planned).await?;

@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn small_replicas_do_not_make_a_large_one_seem_near() {
-        let (mut progress, second) = (Progress::default(), 1_000_000_000);
+        let mut progress = Progress::default();
+        let second = 1_000_000_000;
         let left_ms = |progress: &Progress, now_ns| progress.state(now_ns).unwrap().left_ms;
         progress.record(12, 8 << 30, 0);
         progress.record(2, 8 << 30, 5 * second);
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn a_slow_transfer_counts_from_its_start_and_by_its_bytes_alone() {
-        let (mut progress, second) = (Progress::default(), 1_000_000_000);
+        let mut progress = Progress::default();
+        let second = 1_000_000_000;
         let left_ms = |progress: &Progress, now_ns| progress.state(now_ns).unwrap().left_ms;
         progress.record(21, 40_000_000, 0);
         for seconds in 2..8 {
@@ -146,7 +148,8 @@ mod tests {
 
     #[test]
     fn remaining_time_is_extrapolated_per_replica() {
-        let (mut progress, second) = (Progress::default(), 1_000_000_000);
+        let mut progress = Progress::default();
+        let second = 1_000_000_000;
         progress.record(0, 0, second);
         assert_eq!(progress.state(second), None);
         progress.record(50, 0, 2 * second);

@@ -228,7 +228,8 @@ mod tests {
 
     #[test]
     fn the_index_follows_reports_and_marks_only_what_changed() {
-        let (reports, partition) = (HealthReports::default(), PartitionId(4));
+        let reports = HealthReports::default();
+        let partition = PartitionId(4);
         let [place, leader] = [1, 2].map(|id| ShardAddr { node: NodeId(id), ..ShardAddr::default() });
         let report = |reporter, condition: ReplicaCondition, at_ns| {
             let problem = ReplicaProblem { partition, place, condition, reason: condition.name().to_owned() };

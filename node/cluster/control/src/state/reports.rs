@@ -502,7 +502,8 @@ mod tests {
 
     #[test]
     fn a_map_with_the_same_content_has_the_same_version() {
-        let (one, other) = (Reports::default(), Reports::default());
+        let one = Reports::default();
+        let other = Reports::default();
         let catalogue = vec![ShardAddr::default()];
         one.begin(TENURE, vec![row(1, NodeStatus::Up)], 0);
         other.begin(Tenure(9), vec![row(1, NodeStatus::Up)], 77);

@@ -193,7 +193,8 @@ mod tests {
     fn a_moved_replica_is_not_mistaken_for_the_lost_one() {
         let survey = Survey::default();
         let copies = [1, 2, 3].map(|id| descriptor(id, id, MemberKind::Storage));
-        let (moved, log) = (descriptor(4, 4, MemberKind::Storage), descriptor(5, 5, MemberKind::Log));
+        let moved = descriptor(4, 4, MemberKind::Storage);
+        let log = descriptor(5, 5, MemberKind::Log);
         survey.record_members(&row(copies.to_vec()), &[moved, log, copies[2]], |id| up(id, id.0 % 3), 1000);
         let former = survey.former(&row(vec![moved, log, copies[2]]), 2000);
         assert_eq!(former, Some(FormerReplica { place: Some(copies[1].place), lost_ms: 1000 }));
@@ -208,7 +209,8 @@ mod tests {
         };
         let copies = [1, 2, 3].map(|id| descriptor(id, id, MemberKind::Storage));
         let with = |third| vec![copies[0], copies[1], third];
-        let (log, moved) = (descriptor(4, 4, MemberKind::Log), descriptor(5, 5, MemberKind::Log));
+        let log = descriptor(4, 4, MemberKind::Log);
+        let moved = descriptor(5, 5, MemberKind::Log);
         let up = |id: NodeId| up(id, id.0.min(3));
         survey.record_members(&row(copies.to_vec()), &with(log), up, 1000);
         assert_eq!(former(), Some((Some(3), 1000)));
@@ -241,7 +243,8 @@ mod tests {
 
     #[test]
     fn quiescence_ends_on_a_change_a_timeout_or_the_last_leader_report() {
-        let (survey, basis) = (Survey::default(), (Slot(9), 1));
+        let survey = Survey::default();
+        let basis = (Slot(9), 1);
         let group = |id, leader| GroupView { id: PartitionId(id), leader, ..GroupView::default() };
         let groups = [group(1, Some(MemberId(1))), group(2, None), group(3, None)];
         let is_quiescent = |reported: &[u64]| survey.is_quiescent(basis, 0, |id| reported.contains(&id.0));

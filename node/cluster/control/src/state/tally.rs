@@ -249,7 +249,8 @@ mod tests {
 
     fn census_of(wanted: usize, status: TableStatus, rows: &[PartitionRow]) -> Tallies {
         let nodes = (1..=8).map(NodeId).filter_map(|id| Some((id, node_status(id)?))).collect();
-        let (inputs, mut tallies) = (Inputs { wanted, nodes, ..Inputs::default() }, Tallies::default());
+        let inputs = Inputs { wanted, nodes, ..Inputs::default() };
+        let mut tallies = Tallies::default();
         for row in rows {
             tallies.set(row.id, Some(inputs.tally(row, status, &HealthReports::default())));
         }

@@ -17,7 +17,8 @@ pub(crate) struct IndexCapacity {
 
 impl IndexCapacity {
     pub fn of(command: &TableCommand<'_>) -> IndexCapacity {
-        let (billings, settings) = (command.billings.iter(), command.index_settings.into_iter().flatten());
+        let billings = command.billings.iter();
+        let settings = command.index_settings.into_iter().flatten();
         IndexCapacity {
             throughputs: billings.map(|named| (named.0.to_string(), throughput(&named.1))).collect(),
             settings: settings.map(|named| (named.0.to_string(), (&named.1).into())).collect(),

@@ -62,7 +62,8 @@ impl TableController<'_> {
         features: Option<&ArchivedUpdateFullTable>,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let (began_ns, capacity) = (self.runtime.now_ns(), IndexCapacity::of(command));
+        let began_ns = self.runtime.now_ns();
+        let capacity = IndexCapacity::of(command);
         let (mut table, propagated) =
             self.change_table(change, command.settings, features, &capacity).await?;
         if features.is_some()

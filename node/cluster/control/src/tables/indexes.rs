@@ -104,7 +104,9 @@ impl IndexController<'_> {
         for index in &table.features.global {
             let Some(mut row) = self.hidden(&table.name, index).await? else { continue };
             let throughput = capacity.throughput_of(table, &index.name, row.throughput);
-            let (before, were, settings) = (row.for_partitions(), row.features.clone(), row.settings);
+            let before = row.for_partitions();
+            let were = row.features.clone();
+            let settings = row.settings;
             if throughput != row.throughput {
                 row.pay_by(throughput, now_ms);
             }
@@ -170,7 +172,8 @@ impl IndexController<'_> {
         });
         let name = Rc::<str>::from(table.name.as_str());
         self.control.in_background(tenure, format!("indexes of table {name}"), move |control| {
-            let (name, _until_done) = (Rc::clone(&name), &end);
+            let name = Rc::clone(&name);
+            let _until_done = &end;
             async move { control.indexes().advance_indexes(tenure, id, &name).await }
         });
     }
@@ -214,7 +217,8 @@ impl IndexController<'_> {
         if short_step.is_none() && self.control.replicas().lacks_items(&table).await? {
             return Ok(Some(Action::Replicate));
         }
-        let (before, were) = (table.for_partitions(), table.features.clone());
+        let before = table.for_partitions();
+        let were = table.features.clone();
         let index = &mut table.features.global[at];
         let hidden = index_table(name, &index.name);
         match (index.status, self.hidden(name, index).await?) {

@@ -41,7 +41,8 @@ impl From<&TableRow> for SettingsUpdate {
 impl TableController<'_> {
     /// Sends a table's latest row to its partitions. The returned future resolves once all have acknowledged.
     pub(super) fn propagate_settings_in_background(self, tenure: Tenure, table: &TableRow) -> Completion {
-        let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
+        let id = table.id;
+        let name = Rc::<str>::from(table.name.as_str());
         self.control.in_background(tenure, format!("settings of table {name}"), move |control| {
             let name = Rc::clone(&name);
             async move { control.tables().propagate_settings(tenure, id, &name).await }
@@ -120,14 +121,16 @@ impl TableController<'_> {
         if self.control.health.reports_any(&[Job::HeldSettings]) {
             return Err(StepError::Waiting(WriteError::HeldBack(Activity::Settings).to_string()));
         }
-        let (update, rows) = (SettingsUpdate::from(table), self.catalogue.partitions_of(table).await?);
+        let update = SettingsUpdate::from(table);
+        let rows = self.catalogue.partitions_of(table).await?;
         let acked = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.send_to_group(row, &update))).await;
         acked.into_iter().collect()
     }
 
     /// Sends the update to one group's leader.
     async fn send_to_group(self, row: &PartitionRow, update: &SettingsUpdate) -> Result<(), StepError> {
-        let (partition, generation) = (row.id, row.generation);
+        let partition = row.id;
+        let generation = row.generation;
         let settings = RenewSettings { partition, generation, settings: update.settings };
         let features = update.row.as_deref().map(|row| RenewDuties { partition, generation, row });
         let send = async |at: ShardAddr| -> Result<(), StepError> {

@@ -172,7 +172,9 @@ impl StreamController<'_> {
         let nodes = self.control.registry().nodes_to_place_on().await?;
         let full = FullShards::of(&nodes);
         let mut budget = Budget::new(shard_count(&nodes));
-        let (view, mut seen, mut excess) = (self.catalogue.view().await?, BTreeSet::new(), Vec::new());
+        let view = self.catalogue.view().await?;
+        let mut seen = BTreeSet::new();
+        let mut excess = Vec::new();
         let is_remnant =
             |row: &&TableRow| row.status == TableStatus::Active && remnant_of(&row.name).is_some();
         for id in streams.iter().map(|retired| retired.table.id).filter(|id| seen.insert(*id)) {

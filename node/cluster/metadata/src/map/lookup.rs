@@ -41,7 +41,8 @@ impl Map {
         routes.extend(answers.drain(count.min(answers.len())..).filter_map(|reply| reply.route));
         answers.resize_with(count, || LookupResult { table: None, route: routes.pop() });
         nodes.clear();
-        let (mut tables, mut previous) = (Vec::new(), None);
+        let mut tables = Vec::new();
+        let mut previous = None;
         for (lookups, answers) in asked.asked.chunks(LOCKSTEP_KEYS).zip(answers.chunks_mut(LOCKSTEP_KEYS)) {
             let mut ids = [TableId(0); LOCKSTEP_KEYS];
             for (index, lookup) in lookups.iter().enumerate() {

@@ -47,7 +47,8 @@ impl List {
     }
 
     fn add(&mut self, map: &mut Map, table: u64, lower: &[u8]) {
-        let (id, version) = (self.fresh_id(), 0);
+        let id = self.fresh_id();
+        let version = 0;
         put_partition(map, table, id, lower);
         self.partitions.push(ModelEntry { table, id, lower: lower.to_vec(), version });
     }
@@ -121,7 +122,8 @@ impl List {
         let own = self.partitions.iter().filter(|listed| listed.table == table);
         let mut begins: Vec<&[u8]> = own.map(|listed| listed.lower.as_slice()).collect();
         begins.sort_unstable();
-        let (table, begin) = (TableId(table), |found: PartitionLocation| found.lower);
+        let table = TableId(table);
+        let begin = |found: PartitionLocation| found.lower;
         for (key, upper) in keys.iter().zip(keys.iter().skip(1)).step_by(8) {
             let at = begins.partition_point(|begin| *begin < key.as_slice());
             let is_there = begins.get(at) == Some(&key.as_slice());
@@ -158,7 +160,9 @@ proptest! {
 
     #[test]
     fn a_map_matches_the_model_and_a_follower_converges(past in events()) {
-        let (mut list, mut map, mut follower) = (List::default(), Map::new(), Map::new());
+        let mut list = List::default();
+        let mut map = Map::new();
+        let mut follower = Map::new();
         let keys: Vec<Vec<u8>> = past.iter().map(|(_, _, key)| key.clone()).collect();
         for (at, (event, name, key)) in past.into_iter().enumerate() {
             list.change(&mut map, event, name, &key);

@@ -115,7 +115,8 @@ impl Node {
 impl Change<'_> {
     /// Overwrites the value in place if its length is unchanged, as for most route updates. Returns the new sum.
     fn apply_in_place(&self, page: &mut Page, sum: Sum) -> Option<Sum> {
-        let (value, at) = (self.value?, page.seek(self.key).ok()?);
+        let value = self.value?;
+        let at = page.seek(self.key).ok()?;
         let former = page.entry(at).filter(|former| former.value.len() == value.len())?;
         let sum = sum - former.sum(self.hash) + Entry::new(self.key, value).sum(self.hash);
         page.overwrite(at, value);
@@ -124,7 +125,8 @@ impl Change<'_> {
 
     /// The page with the change, as a node, and another one if one does not hold all entries.
     fn apply(&self, page: &Page, mut sum: Sum) -> ((Node, Total), Option<SplitNode>) {
-        let (place, mut entries) = (page.seek(self.key), Vec::with_capacity(WIDTH + 1));
+        let place = page.seek(self.key);
+        let mut entries = Vec::with_capacity(WIDTH + 1);
         entries.extend(page.entries());
         let (Ok(at) | Err(at)) = place;
         if place.is_ok() {

@@ -41,7 +41,9 @@ impl Packer<'_> {
     }
 
     fn container(&mut self, variant: u8, at: usize, level: usize) -> Option<()> {
-        let (count, member_bytes, mut member) = (self.word(at + 4), member_bytes(variant, level)?, self.end);
+        let count = self.word(at + 4);
+        let member_bytes = member_bytes(variant, level)?;
+        let mut member = self.end;
         let first = step_back(&mut self.end, count * member_bytes)?;
         self.length(count);
         while member > first {
@@ -58,7 +60,8 @@ impl Packer<'_> {
     }
 
     fn value(&mut self, at: usize, level: usize) -> Option<()> {
-        let (variant, at) = (self.row[at], at + 1);
+        let variant = self.row[at];
+        let at = at + 1;
         self.out.push(variant);
         match variant {
             STRING => self.string(at)?,

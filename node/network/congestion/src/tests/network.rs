@@ -135,9 +135,12 @@ impl Scenario {
         let began = Instant::now();
         let mut now = began;
         let (mut client, mut server) = connect(now, client, server);
-        let (mut started, mut responses_due) = (VecDeque::new(), VecDeque::new());
-        let (mut latencies, mut outcome) = (Vec::new(), Outcome::default());
-        let (mut random, mut is_open) = (Random(1), false);
+        let mut started = VecDeque::new();
+        let mut responses_due = VecDeque::new();
+        let mut latencies = Vec::new();
+        let mut outcome = Outcome::default();
+        let mut random = Random(1);
+        let mut is_open = false;
         while latencies.len() < WARM_UP + REQUESTS {
             let answered = client.receive(now, self.response_bytes);
             latencies.extend(started.drain(..answered).map(|at: Instant| now - at));

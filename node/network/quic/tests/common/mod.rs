@@ -65,8 +65,9 @@ impl Identity {
     }
 
     pub fn config(&self) -> EndpointConfig {
-        let (authority, certificate, key) =
-            (self.authority.as_bytes(), self.certificate.as_bytes(), self.key.as_bytes());
+        let authority = self.authority.as_bytes();
+        let certificate = self.certificate.as_bytes();
+        let key = self.key.as_bytes();
         EndpointConfig {
             addr: "127.0.0.1:0".parse().unwrap(),
             server_tls: Some(server_tls(authority, certificate, key).unwrap()),

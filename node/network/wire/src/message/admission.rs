@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn share_messages_round_trip() {
         let usage = |reads, writes| Usage { reads: Units(reads), writes: Units::whole(writes) };
-        let (table, share) = (TableId(7), usage(1, 2));
+        let table = TableId(7);
+        let share = usage(1, 2);
         let limit = Rates { read_units: None, write_units: Some(1000) };
         let uses = TableUse { table, version: 9, limit, used: usage(3, 4), refused: usage(5, 6), share };
         let request = TakeShares { asker: 1 << 60, tables: vec![uses] };

@@ -265,7 +265,8 @@ mod tests {
     fn location() -> PartitionLocation {
         let ballot = Ballot { round: 1 << 40, replica: 2 };
         let word = RouteVersion { partition: PartitionId(7), generation: Generation(9), version: 3, ballot };
-        let (lower, upper) = (b"a".to_vec(), Some(b"b".to_vec()));
+        let lower = b"a".to_vec();
+        let upper = Some(b"b".to_vec());
         PartitionLocation {
             table: TableId(5),
             lower,
@@ -295,7 +296,8 @@ mod tests {
         assert!(matches!(look_up.sought, ArchivedLookupTarget::Owner));
 
         let answer = LookupResult { table: Some(0), route: Some(location()) };
-        let (tables, nodes) = (vec![Table { row: b"row" }], Vec::new());
+        let tables = vec![Table { row: b"row" }];
+        let nodes = Vec::new();
         let frame =
             frame::open(encode(&LookupResponse { tables, nodes, answers: vec![answer] }, 1, 0)).unwrap();
         let read = decode::<LookupResponse>(&frame).unwrap();

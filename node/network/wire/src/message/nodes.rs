@@ -268,7 +268,8 @@ mod tests {
             frame::open(encode(&HealthReport { report: report.clone(), health: Default::default() }, 1, 0))
                 .unwrap();
         assert_eq!(HealthReport::from(decode::<HealthReport>(&frame).unwrap()).report, report);
-        let (zone, host) = ("a".to_owned(), "::1".to_owned());
+        let zone = "a".to_owned();
+        let host = "::1".to_owned();
         let address = NodeAddress { id: NodeId(3), zone, host, port_base: 7101, shards: 2 };
         let nodes = vec![MapNode { address, store: 5 << 100, life: NodeStatus::Draining }];
         let map = ClusterMap { version: 14, nodes, catalogue: vec![place] };

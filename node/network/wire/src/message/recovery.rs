@@ -205,7 +205,8 @@ mod tests {
     #[test]
     fn the_bytes_of_node_commands_are_frozen() {
         let hex = |message: &[u8]| Hex(&message[HEADER_BYTES..]).to_string();
-        let (partition, generation) = (PartitionId(7), Generation(2));
+        let partition = PartitionId(7);
+        let generation = Generation(2);
         let order = ArchiveUpTo { partition, generation, time: Timestamp(9) };
         assert_eq!(hex(&encode(&order, 1, 0)), "0700000000000000020000000900000000000000");
         let order = BeginWithContent { partition, store: 0x11, row: b"row", source: SOURCE };
@@ -238,7 +239,9 @@ mod tests {
             assert_eq!(ArchiveState::from(decode::<ArchiveState>(&sent(&state)).unwrap()), state);
         }
         let ranges = vec![KeyRange { lower: b"a".to_vec(), upper: None }];
-        let (number, slot, failure) = (1, Slot(2), Some("it is away".to_owned()));
+        let number = 1;
+        let slot = Slot(2);
+        let failure = Some("it is away".to_owned());
         let compared = ReferenceCompared { number, is_over: true, slot, items: 3, ranges, failure };
         assert_eq!(ReferenceCompared::from(decode::<ReferenceCompared>(&sent(&compared)).unwrap()), compared);
     }
@@ -273,7 +276,8 @@ mod tests {
             tags: Vec::new(),
         };
         let restored = Restored { source: TableId(5), at_ms: 8 };
-        let (settings, features) = (SettingsChange::default(), Vec::new());
+        let settings = SettingsChange::default();
+        let features = Vec::new();
         let frame = sent(&RestoreTable { table, settings, features, restored, parts: parts() });
         let read = decode::<RestoreTable>(&frame).unwrap();
         assert_eq!((read.table.name.as_str(), Restored::from(&read.restored)), ("orders", restored));

@@ -224,7 +224,8 @@ pub struct DifferingKey {
 
 impl<'a> From<&'a ArchivedReplicatedRow<'_>> for ReplicatedRow<'a> {
     fn from(row: &'a ArchivedReplicatedRow<'_>) -> ReplicatedRow<'a> {
-        let (time, replica) = ((&row.time).into(), row.replica.into());
+        let time = (&row.time).into();
+        let replica = row.replica.into();
         ReplicatedRow { key: &row.key, time, replica, item: row.item.as_deref() }
     }
 }

@@ -110,7 +110,9 @@ mod tests {
 
     #[test]
     fn split_messages_round_trip() {
-        let (partition, generation, key) = (PartitionId(7), Generation(2), b"key".to_vec());
+        let partition = PartitionId(7);
+        let generation = Generation(2);
+        let key = b"key".to_vec();
         let place = ShardAddr { node: NodeId(3), shard: ShardId(1) };
         let split_request = |reason| SplitRequest { partition, generation, key: key.clone(), reason };
         let requests = ShardWishes {
@@ -119,7 +121,8 @@ mod tests {
         };
         let frame = frame::open(encode(&requests, 1, 0)).unwrap();
         assert_eq!(ShardWishes::from(decode::<ShardWishes>(&frame).unwrap()), requests);
-        let (left, right) = (PartitionId(8), PartitionId(9));
+        let left = PartitionId(8);
+        let right = PartitionId(9);
         let order = SplitPartition { partition, generation, key: key.clone(), left, right };
         let frame = frame::open(encode(&order, 1, 0)).unwrap();
         assert_eq!(SplitPartition::from(decode::<SplitPartition>(&frame).unwrap()), order);

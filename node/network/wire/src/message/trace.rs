@@ -101,7 +101,9 @@ mod tests {
     fn slowest_requests_round_trip() {
         let frame = frame::open(encode(&AskSlowest { count: 20 }, 1, 0)).unwrap();
         assert_eq!(u32::from(decode::<AskSlowest>(&frame).unwrap().count), 20);
-        let (id, place, what) = ("REQUEST".to_owned(), "router db1".to_owned(), "GetItem".to_owned());
+        let id = "REQUEST".to_owned();
+        let place = "router db1".to_owned();
+        let what = "GetItem".to_owned();
         let request = SlowRequest { id, place, began_us: 2, took_ns: 3 << 40, what };
         let frame = frame::open(encode(&Slowest { requests: vec![request.clone()] }, 1, 0)).unwrap();
         let requests = &decode::<Slowest>(&frame).unwrap().requests;
@@ -111,7 +113,8 @@ mod tests {
     #[test]
     fn traced_requests_and_trace_parts_round_trip() {
         let get = Get { partition: PartitionId(7), generation: Generation(2), consistent: true, key: b"key" };
-        let (whole, id) = (encode(&get, 5, 9), "REQUEST");
+        let whole = encode(&get, 5, 9);
+        let id = "REQUEST";
         let outer = frame::open(encode(&Traced { id, frame: &whole }, 5, 9)).unwrap();
         let traced = decode::<Traced>(&outer).unwrap();
         let inner = frame::open_exact(outer.body.slice_ref(&traced.frame)).unwrap();

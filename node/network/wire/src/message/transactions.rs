@@ -216,7 +216,8 @@ mod tests {
     #[test]
     fn a_decision_round_trips() {
         for commits in [true, false] {
-            let (transaction, key) = (5 << 100, &b"key"[..]);
+            let transaction = 5 << 100;
+            let key = &b"key"[..];
             let order = Finish {
                 partition: PARTITION,
                 generation: GENERATION,

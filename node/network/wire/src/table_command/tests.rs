@@ -24,7 +24,8 @@ fn both(message: &(impl Message + Clone), expected: &'static str) -> Case {
 #[rustfmt::skip]
 fn cases() -> [Case; 11] {
     let settings = SettingsChange { warm: Rates { read_units: Some(5), write_units: None }, ..Default::default() };
-    let (billing, tags) = (Billing::Provisioned(1, 2), vec![("key".into(), "value".into())]);
+    let billing = Billing::Provisioned(1, 2);
+    let tags = vec![("key".into(), "value".into())];
     let billings = || vec![("index".to_owned(), billing)];
     let table = CreateTable { name: "t".into(), schema: schema(), billing, deletion_protection: true, tags };
     let full = CreateFullTable { table: table.clone(), settings, features: b"features", billings: billings() };
@@ -83,7 +84,8 @@ fn conversion_keeps_every_option() {
 
 #[test]
 fn encodings_are_frozen() {
-    let (plain, tagged) = (cases().map(|case| case.0), cases().map(|case| case.1.unwrap_or_default()));
+    let plain = cases().map(|case| case.0);
+    let tagged = cases().map(|case| case.1.unwrap_or_default());
     assert_eq!(xxh3_64(&plain.concat()), 1_671_439_998_141_057_250, "as release 0.2.0 encodes them");
     assert_eq!(xxh3_64(&tagged.concat()), 10_993_534_369_928_648_611);
 }

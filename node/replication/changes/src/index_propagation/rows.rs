@@ -132,8 +132,10 @@ mod tests {
 
     /// Derives rows from the changes between consecutive items, in slots from 1.
     fn rows(items: &[Option<Vec<u8>>], cause: Cause, is_whole: bool) -> Rows {
-        let (index, schema) = (index(), KeySchema { partition: attribute("id"), sort: None });
-        let (shape, mut rows) = (IndexMapper::new(&index, &schema), Rows::new());
+        let index = index();
+        let schema = KeySchema { partition: attribute("id"), sort: None };
+        let shape = IndexMapper::new(&index, &schema);
+        let mut rows = Rows::new();
         let table_key = encode_key(&KeyValue::S("i".to_owned()), None);
         for (slot, pair) in (1..).zip(items.windows(2)) {
             let change = Change {

@@ -10,7 +10,8 @@ use evenkeel_storage::Entry;
 use evenkeel_wire::Frame;
 
 pub fn accept(partition: u64, slot: u64, bytes: usize) -> GroupMessage {
-    let (generation, chosen) = (Generation(4), Slot(slot - 1));
+    let generation = Generation(4);
+    let chosen = Slot(slot - 1);
     let message = Message::Accept { ballot: BALLOT, generation, after: anchor(slot - 1), chosen };
     let entries = vec![Entry { ballot: BALLOT, chosen, ..entry(slot, vec![put(b"key", bytes)]) }];
     let body = Body::Consensus { message, votes: Vec::new(), entries, end: 9, members: None };
@@ -114,8 +115,9 @@ fn a_truncated_record_is_rejected_and_a_corrupt_one_causes_no_panic() {
 
 #[test]
 fn a_put_allocates_only_its_entry_list_key_and_item_from_core_to_core() {
-    let (message, mut batcher, mut received) =
-        (accept(1, 7, 1000), Batcher::default(), Vec::with_capacity(2));
+    let message = accept(1, 7, 1000);
+    let mut batcher = Batcher::default();
+    let mut received = Vec::with_capacity(2);
     // The first round allocates reusable buffers.
     let [_, count] = [0, 1].map(|now_ns| {
         let before = allocations();

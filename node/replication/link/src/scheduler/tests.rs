@@ -33,8 +33,10 @@ fn piece(number: u64) -> GroupMessage {
 
 /// Sends everything at one second. Returns each message's group and first slot, in the order of arrival.
 fn drain(link: &mut Scheduler) -> Vec<(u64, u64)> {
-    let (mut incoming, mut bulk) = (Incoming::default(), FrameDecoder::default());
-    let (mut parts, mut arrived) = (Vec::new(), Vec::new());
+    let mut incoming = Incoming::default();
+    let mut bulk = FrameDecoder::default();
+    let mut parts = Vec::new();
+    let mut arrived = Vec::new();
     while link.turn(SECOND_NS, &mut parts) {
         for part in parts.drain(..) {
             let mut whole = None;
@@ -59,7 +61,8 @@ fn drain(link: &mut Scheduler) -> Vec<(u64, u64)> {
 
 #[test]
 fn a_link_with_room_passes_small_messages_without_allocating() {
-    let (mut link, message) = (fast(), accept(2, 1, 60_000));
+    let mut link = fast();
+    let message = accept(2, 1, 60_000);
     assert_eq!(offer(&mut link, 1, accept(1, 1, CHUNK_BYTES)), Offer::Queued);
     let before = allocations();
     assert_eq!(link.offer(TableId(1), &message, || unreachable!()), Offer::Immediate);
@@ -68,7 +71,8 @@ fn a_link_with_room_passes_small_messages_without_allocating() {
 
 #[test]
 fn votes_and_small_entries_get_ahead_of_other_groups_large_ones() {
-    let (mut link, mut parts) = (narrow(), Vec::new());
+    let mut link = narrow();
+    let mut parts = Vec::new();
     offer(&mut link, 1, accept(1, 1, 100_000));
     link.turn(0, &mut parts);
     assert_eq!(offer(&mut link, 1, vote(2, 1)), Offer::Immediate);
@@ -109,7 +113,8 @@ fn tables_and_snapshots_get_equal_shares_whatever_their_number_of_groups() {
 
 #[test]
 fn an_entry_counts_as_delayed_until_it_has_left() {
-    let (mut link, id) = (narrow(), PartitionId(1));
+    let mut link = narrow();
+    let id = PartitionId(1);
     offer(&mut link, 1, accept(1, 2, 100_000));
     assert_eq!([1, 2, 3].map(|slot| link.has_delayed(id, Slot(slot), SECOND_NS)), [false, true, false]);
     drain(&mut link);
@@ -129,7 +134,8 @@ fn a_repeated_piece_is_dropped_only_while_the_original_is_queued() {
 
 #[test]
 fn unacknowledged_chunks_stay_within_the_window() {
-    let (mut link, window) = (fast(), CHUNKS_IN_FLIGHT_BYTES_MAX as usize);
+    let mut link = fast();
+    let window = CHUNKS_IN_FLIGHT_BYTES_MAX as usize;
     offer(&mut link, 1, accept(1, 1, 4 * window));
     // A receiver that claims too much gets no more than the window.
     for (acked_bytes, expected) in [(0, window), (CHUNK_BYTES as u64, CHUNK_BYTES), (u64::MAX, window)] {

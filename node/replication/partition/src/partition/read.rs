@@ -137,7 +137,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether a quorum has answered requests of `since` or later. If not, asks the members that have not.
     fn poll_confirmation(&self, since: Time, waker: &Waker) -> bool {
-        let (group, peers) = (self.group.borrow(), &self.hub.peers);
+        let group = self.group.borrow();
+        let peers = &self.hub.peers;
         let environment = self.environment(&group.addresses);
         let confirmed_at = peers.supports().confirmed_at(since);
         if group.replica.may_read(confirmed_at, &environment) {

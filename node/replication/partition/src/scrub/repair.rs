@@ -215,7 +215,8 @@ pub(crate) async fn run_repairs<D: Disk, R: Runtime>(
 /// Repairs a partition until it is intact or gone.
 async fn repair<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, pause: Duration) {
     let Some(is_put_away) = partition.upgrade().map(|this| this.repair().preserve()) else { return };
-    let (mut backoff, mut rounds_left) = (Backoff::new(1, REREAD_ROUNDS_MAX), 0u32);
+    let mut backoff = Backoff::new(1, REREAD_ROUNDS_MAX);
+    let mut rounds_left = 0u32;
     loop {
         let Some(this) = partition.upgrade() else { return };
         if !this.is_damaged() || this.lifecycle.is_stopped() {

@@ -418,7 +418,8 @@ impl World {
     fn begin_read(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         let since = node.supports.next_request(node.now());
-        let (from, body) = (node.id(), Body::Support(node.supports.confirmation_request(since)));
+        let from = node.id();
+        let body = Body::Support(node.supports.confirmation_request(since));
         let others = self.nodes.iter().map(Node::id).filter(|&to| to != from);
         self.packets.extend(others.map(|to| Packet { from, to, body: body.clone() }));
         self.read = Some(Read { node: at, since, acknowledged: self.acknowledged });

@@ -64,7 +64,8 @@ impl Source for &Numbers<'_> {
 
 impl World {
     fn new() -> World {
-        let (runtime, [budget, probes]) = (TestRuntime::new(1), [CAPACITY; 2].map(Semaphore::new));
+        let runtime = TestRuntime::new(1);
+        let [budget, probes] = [CAPACITY; 2].map(Semaphore::new);
         World { start_ns: runtime.now_ns(), runtime, budget, probes }
     }
 
@@ -74,7 +75,8 @@ impl World {
     }
 
     fn run(&self, sources: &[&Numbers<'_>], duration_ms: u64) {
-        let (World { runtime, budget, probes, .. }, backoff_max) = (self, Duration::from_secs(1));
+        let World { runtime, budget, probes, .. } = self;
+        let backoff_max = Duration::from_secs(1);
         let pipelines = sources.iter().map(|&source| {
             Pipeline { source, runtime, budget, probes, backoff_max, error: &source.error }.run()
         });
@@ -158,7 +160,8 @@ impl Source for &SlowReceiver<'_> {
     }
 
     async fn send(&self, request: Bytes) -> Result<(), CallError> {
-        let (now_ns, timeout) = (self.runtime.now_ns(), Duration::from_secs(2));
+        let now_ns = self.runtime.now_ns();
+        let timeout = Duration::from_secs(2);
         self.busy_until_ns.update(|until_ns| until_ns.max(now_ns) + request.len() as u64 * 10_000);
         let wait = Duration::from_nanos(self.busy_until_ns.get() - now_ns);
         self.runtime.sleep(wait.min(timeout)).await;
@@ -170,7 +173,8 @@ impl Source for &SlowReceiver<'_> {
 fn a_slow_receiver_spends_most_of_its_time_on_new_rows() {
     let World { runtime, budget, probes, .. } = &World::new();
     let source = &SlowReceiver { runtime, busy_until_ns: Cell::new(0), acknowledged_bytes: Cell::new(0) };
-    let (backoff_max, error) = (Duration::from_secs(1), &RefCell::default());
+    let backoff_max = Duration::from_secs(1);
+    let error = &RefCell::default();
     let sending = Pipeline { source, runtime, budget, probes, backoff_max, error }.run();
     runtime.block_on(&MemoryDisk::automatic(), runtime.within(Duration::from_secs(100), sending));
     assert!(source.acknowledged() > 6_000_000, "{} of 10 MB", source.acknowledged());

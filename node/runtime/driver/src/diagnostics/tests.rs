@@ -47,7 +47,8 @@ fn old_kernels_are_named() {
 
 #[test]
 fn causes_of_blocked_io_uring_are_distinguished() {
-    let (open, filtered) = (Restrictions::default(), Restrictions { disabled: Some(0), is_filtered: true });
+    let open = Restrictions::default();
+    let filtered = Restrictions { disabled: Some(0), is_filtered: true };
     let switched = |value| Restrictions { disabled: Some(value), is_filtered: true };
     check(&io_uring(None, switched(2), LIMITS), Good, &["works"]);
     let cases = [

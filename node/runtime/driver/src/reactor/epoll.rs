@@ -62,7 +62,8 @@ impl Epoll {
             }
         });
         for event in &events[..count.expect("epoll_wait fails only on invalid arguments")] {
-            let (fd, ready) = (event.u64 as RawFd, event.events);
+            let fd = event.u64 as RawFd;
+            let ready = event.events;
             self.complete(|poll| poll.fd == fd && ready & (poll.events | FAILED) != 0, ready.cast_signed());
             self.arm(fd);
         }
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn polls_of_one_descriptor_complete_separately_and_once() {
-        let (wake, (socket, mut peer)) = (system::event().unwrap(), UnixStream::pair().unwrap());
+        let wake = system::event().unwrap();
+        let (socket, mut peer) = UnixStream::pair().unwrap();
         let mut epoll = Epoll::new(&wake).unwrap();
         for (index, events) in [(1, libc::POLLIN), (2, libc::POLLOUT), (3, libc::POLLIN)] {
             epoll.submit(index, socket.as_raw_fd(), events as u32);

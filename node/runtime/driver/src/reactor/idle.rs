@@ -33,7 +33,8 @@ impl Reactor {
 
     /// Polls I/O and timers if due, resumes background work if it may run, and blocks until a task is ready.
     pub fn schedule(&self) {
-        let (is_idle, turn_ns) = (tasks::are_idle(), self.polled.get().elapsed_ns());
+        let is_idle = tasks::are_idle();
+        let turn_ns = self.polled.get().elapsed_ns();
         if is_idle || turn_ns >= POLL_INTERVAL_NS {
             if let Some(observer) = self.turn_observer.get() {
                 observer(Duration::from_nanos(turn_ns));

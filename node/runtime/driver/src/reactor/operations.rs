@@ -151,7 +151,8 @@ impl Reactor {
     ) -> BufferOperation {
         assert!(bytes <= buffer.len(), "{bytes} bytes of a buffer of {}", buffer.len());
         let length = u32::try_from(bytes).expect("a buffer is smaller than 4 GiB");
-        let (address, registered) = (buffer.address().cast_const(), buffer.registered_index());
+        let address = buffer.address().cast_const();
+        let registered = buffer.registered_index();
         let is_portable = matches!(*self.backend.borrow(), Backend::Portable(..));
         let mode = if mode == WriteMode::Dsync && is_portable { WriteMode::Linked } else { mode };
         let write = FileOperation::Write { offset, address, length, registered, mode };
@@ -183,7 +184,8 @@ impl Reactor {
         let region =
             |buffer: &IoBuffer| libc::iovec { iov_base: buffer.address().cast(), iov_len: buffer.len() };
         let vectored = Box::new(VectoredBuffers { regions: buffers.iter().map(region).collect(), buffers });
-        let (regions, count) = (vectored.regions.as_ptr(), vectored.regions.len() as u32);
+        let regions = vectored.regions.as_ptr();
+        let count = vectored.regions.len() as u32;
         let read = FileOperation::ReadVectored { offset, regions, count, length };
         let (results, owned) =
             self.submit(file, read, Owned { vectored: Some(vectored), ..Owned::default() }).await;

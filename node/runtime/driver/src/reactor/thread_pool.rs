@@ -49,13 +49,16 @@ pub struct ThreadPool {
 impl ThreadPool {
     /// Starts the threads with the caller's CPU affinity.
     pub fn start() -> io::Result<ThreadPool> {
-        let (event, (done, completions)) = (Arc::new(system::event()?), mpsc::channel());
+        let event = Arc::new(system::event()?);
+        let (done, completions) = mpsc::channel();
         let mut workers = Workers(Vec::new());
         let mut start_queue = |name: &str, threads: usize| {
             let (sender, jobs) = mpsc::channel();
             let jobs = Arc::new(Mutex::new(jobs));
             for _ in 0..threads {
-                let (jobs, done, event) = (Arc::clone(&jobs), done.clone(), Arc::clone(&event));
+                let jobs = Arc::clone(&jobs);
+                let done = done.clone();
+                let event = Arc::clone(&event);
                 let builder = thread::Builder::new().name(name.to_owned());
                 workers.0.push(builder.spawn(move || work(&jobs, &done, &event))?);
             }

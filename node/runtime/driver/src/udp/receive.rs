@@ -53,7 +53,8 @@ impl ReceiveBatch {
 
     /// Takes the next datagrams, in the order of arrival.
     pub fn pop(&mut self) -> Option<Received> {
-        let (index, meta) = (self.taken, *self.meta[..self.filled].get(self.taken)?);
+        let index = self.taken;
+        let meta = *self.meta[..self.filled].get(self.taken)?;
         self.taken += 1;
         let bytes = match self.free_buffer() {
             Some(free) => {

@@ -42,13 +42,15 @@ impl Messages {
     ) -> io::Result<usize> {
         self.parts.clear();
         self.parts.extend(transmits.map(|transmit| {
-            let (iov_base, iov_len) = (transmit.contents.as_ptr().cast_mut().cast(), transmit.contents.len());
+            let iov_base = transmit.contents.as_ptr().cast_mut().cast();
+            let iov_len = transmit.contents.len();
             let contents = libc::iovec { iov_base, iov_len };
             Parts { address: transmit.destination.into(), control: Control::of(&transmit), contents }
         }));
         self.headers.clear();
         self.headers.extend(self.parts.iter_mut().map(Parts::header));
-        let (headers, count) = (self.headers.as_mut_ptr(), self.headers.len() as u32);
+        let headers = self.headers.as_mut_ptr();
+        let count = self.headers.len() as u32;
         // SAFETY: there are `count` headers. They point into `parts`, which is unchanged since, and to contents that
         // are borrowed for `'a`. The kernel writes only to the headers.
         let sent = unsafe { libc::sendmmsg(socket.as_raw_fd(), headers, count, 0) };

@@ -387,7 +387,8 @@ impl Future for PendingOperation {
         if this.polled && state.automatic && !done {
             state.finish(this.id);
         }
-        let (automatic, lying) = (state.automatic, state.lying);
+        let automatic = state.automatic;
+        let lying = state.lying;
         let operation = state.operations.get_mut(&this.id).expect("kept until its waiter is gone");
         if let Some(outcome) = operation.outcome.take() {
             operation.abandoned = true;

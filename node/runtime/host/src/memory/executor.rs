@@ -330,10 +330,13 @@ mod tests {
 
     #[test]
     fn tasks_end_with_their_incarnation() {
-        let (runtime, disk, count) = (TestRuntime::new(1), MemoryDisk::automatic(), Rc::new(Cell::new(0)));
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
+        let count = Rc::new(Cell::new(0));
         let handles = [runtime.begin_incarnation(), runtime.begin_incarnation()];
         for handle in &handles {
-            let (core, count) = (handle.clone(), count.clone());
+            let core = handle.clone();
+            let count = count.clone();
             handle.spawn(async move {
                 while count.get() < 100 {
                     core.sleep(Duration::from_secs(1)).await;

@@ -144,7 +144,8 @@ pub(super) struct FaultState {
 impl FaultState {
     pub(super) fn new(config: Faults) -> Self {
         let random = Random(config.seed);
-        let (counts, damage) = (FaultCounts::default(), Vec::new());
+        let counts = FaultCounts::default();
+        let damage = Vec::new();
         FaultState { config, counts, damage, random, next_append: None, next_write: None }
     }
 

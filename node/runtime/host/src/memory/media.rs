@@ -91,7 +91,8 @@ impl File {
     /// Writes zeros from `from` to `to` on the medium, growing the file if needed.
     pub(super) fn extend(&mut self, from: u64, to: u64) {
         self.holes.retain(|hole| !(from..to).contains(hole));
-        let (from, to) = (position(from), position(to));
+        let from = position(from);
+        let to = position(to);
         // Unoptimised, `resize` and `fill` loop over every byte.
         let length = self.durable.len();
         let old = from.min(length)..to.min(length);

@@ -146,7 +146,9 @@ impl<R: Runtime> MemoryObjects<R> {
     /// Stores an object within a second.
     fn store_late(&self, name: &str, content: Bytes) {
         let after = Duration::from_nanos(self.shared.random.borrow_mut().below(LATE_NS_MAX));
-        let (shared, runtime, name) = (Rc::clone(&self.shared), self.runtime.clone(), name.to_owned());
+        let shared = Rc::clone(&self.shared);
+        let runtime = self.runtime.clone();
+        let name = name.to_owned();
         self.runtime.spawn(async move {
             runtime.sleep(after).await;
             shared.store(&name, content);
@@ -243,7 +245,8 @@ mod tests {
 
     #[test]
     fn an_unacknowledged_put_applies_later_or_never() {
-        let (mut never, mut late) = (0, 0);
+        let mut never = 0;
+        let mut late = 0;
         for seed in 0..50 {
             let (runtime, disk, store) = setup(seed);
             store.set_faults(StoreFaults { failed_ppm: CERTAIN_PPM, ..StoreFaults::default() });

@@ -285,7 +285,8 @@ impl State {
         }
         // Data that the device could not flush may be durable, may still be cached, or may be gone.
         self.faults.counts.sync_errors += 1;
-        let (mut durable, mut gone) = (Sectors::new(), Vec::new());
+        let mut durable = Sectors::new();
+        let mut gone = Vec::new();
         for (sector, bytes) in flushed {
             match self.faults.random.below(3) {
                 0 => drop(durable.insert(*sector, Rc::clone(bytes))),

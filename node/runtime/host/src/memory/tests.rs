@@ -9,8 +9,8 @@ const FILE: FileId = FileId::Pages;
 const BLOCKS: u64 = 16;
 
 fn setup(faults: Faults) -> (TestRuntime, MemoryDisk) {
-    let (runtime, disk) =
-        (TestRuntime::new(1), MemoryDisk::faulty(Faults { seed: faults.seed, ..Faults::default() }));
+    let runtime = TestRuntime::new(1);
+    let disk = MemoryDisk::faulty(Faults { seed: faults.seed, ..Faults::default() });
     runtime.block_on(&disk, disk.create(FILE, BLOCKS * BLOCK_BYTES as u64, &Unpaced)).unwrap();
     disk.set_faults(faults);
     (runtime, disk)
@@ -39,7 +39,8 @@ fn byte_of(disk: &MemoryDisk, block: u64) -> Option<u8> {
 
 #[test]
 fn a_write_survives_a_power_off_once_a_sync_that_began_after_it_has_resolved() {
-    let (mut lost, mut kept) = (0, 0);
+    let mut lost = 0;
+    let mut kept = 0;
     for seed in 0..50 {
         let (runtime, disk) = setup(Faults { seed, ..Faults::default() });
         runtime.block_on(&disk, async {
@@ -191,7 +192,8 @@ fn operations_complete_out_of_order_and_slow_ones_after_timers() {
     let (runtime, disk) = setup(faults);
     let order = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
     for block in 0..BLOCKS {
-        let (disk, order) = (disk.clone(), std::rc::Rc::clone(&order));
+        let disk = disk.clone();
+        let order = std::rc::Rc::clone(&order);
         crate::runtime::Runtime::spawn(&runtime, async move {
             write(&disk, block, 1).await.unwrap();
             order.borrow_mut().push(block);

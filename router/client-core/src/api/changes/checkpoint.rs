@@ -101,7 +101,9 @@ impl Checkpoint {
 
     fn from_payload(mut payload: &[u8]) -> Option<Checkpoint> {
         let number = |bytes: &mut &[u8]| Some(u64::from_be_bytes(bytes.split_off(..8)?.try_into().ok()?));
-        let (table, since, made_ms) = (number(&mut payload)?, number(&mut payload)?, number(&mut payload)?);
+        let table = number(&mut payload)?;
+        let since = number(&mut payload)?;
+        let made_ms = number(&mut payload)?;
         let view = *StreamView::ALL.get(usize::from(*payload.split_off_first()?))?;
         let feed = |mut bytes: &[u8]| Some((FeedId(number(&mut bytes)?), FeedPosition::from_bytes(bytes)?));
         Some(Checkpoint {

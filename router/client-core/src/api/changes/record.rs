@@ -60,7 +60,8 @@ impl ChangeRecord {
     }
 
     pub(super) fn parse(table: &TableRow, position: FeedPosition, row: StoredItem) -> Option<ChangeRecord> {
-        let (row, view) = (row.into_received(), table.features.stream?.view);
+        let row = row.into_received();
+        let view = table.features.stream?.view;
         let (header, change) = Change::parse(&row)?;
         let (partition, sort) = decode_key(change.key)?;
         let key = compact::encode(&ItemKey::Values(partition, sort).attributes(&table.schema));

@@ -331,7 +331,8 @@ mod tests {
 
     #[test]
     fn conditions_hold_for_the_same_items_as_their_texts() {
-        let (port, number) = (|| attribute("port"), || attribute("number"));
+        let port = || attribute("port");
+        let number = || attribute("number");
         let tons = || attribute("cargo").entry("tons");
         let cases = [
             (port().equals("Hull"), "port = :hull"),

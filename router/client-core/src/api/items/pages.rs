@@ -130,7 +130,8 @@ macro_rules! reads_of_many {
             }
 
             pub(super) async fn execute(self) -> Result<Vec<StoredItem>, Error> {
-                let (mut pages, mut all) = (self.pages(), Vec::new());
+                let mut pages = self.pages();
+                let mut all = Vec::new();
                 loop {
                     let (items, after) = pages.read().await?;
                     all.extend(items);
@@ -220,7 +221,8 @@ impl ScanItems {
 
 impl ReadOptions {
     fn new(items: Items) -> ReadOptions {
-        let (consistency, select) = (Consistency::Strong, Select::default());
+        let consistency = Consistency::Strong;
+        let select = Select::default();
         ReadOptions { items, index: None, consistency, select, filter: None, limit: u64::MAX, after: None }
     }
 }
@@ -269,7 +271,8 @@ impl Pages {
     }
 
     async fn count(mut self) -> Result<u64, Error> {
-        let (limit, selection) = (self.many.limit, Selection::count().encode());
+        let limit = self.many.limit;
+        let selection = Selection::count().encode();
         while self.many.limit > 0 {
             let page = self.fetch(&selection).await?;
             self.many.limit = self.many.limit.saturating_sub(page.len() as u64);

@@ -333,10 +333,12 @@ fn keys_are_checked_against_the_schema() {
     let sorted =
         KeySchema { partition: attribute("port", KeyType::S), sort: Some(attribute("number", KeyType::N)) };
     let plain = KeySchema { sort: None, ..sorted.clone() };
-    let (hull, one) = (KeyValue::S("Hull".to_owned()), KeyValue::N(Number::from(1)));
+    let hull = KeyValue::S("Hull".to_owned());
+    let one = KeyValue::N(Number::from(1));
     let key = Attributes::from_iter([("port", hull.to_attribute()), ("number", one.to_attribute())]);
     assert_eq!(("Hull", 1).into_key().attributes(&sorted), key);
-    let (owned, counted) = ("Hull".to_owned(), ["Meteor"].len());
+    let owned = "Hull".to_owned();
+    let counted = ["Meteor"].len();
     for same in [
         ("Hull", 1).into_key(),
         (&owned, 1u8).into_key(),
@@ -361,7 +363,8 @@ fn keys_are_checked_against_the_schema() {
 
 #[test]
 fn a_key_given_as_values_is_encoded_without_its_table() {
-    let (hull, one) = (KeyValue::S("Hull".to_owned()), KeyValue::N(Number::from(1)));
+    let hull = KeyValue::S("Hull".to_owned());
+    let one = KeyValue::N(Number::from(1));
     let encoded = |hint| match hint {
         KeyHint::Encoded(key) => Some(key),
         KeyHint::Item(_) | KeyHint::Nothing => None,

@@ -230,8 +230,10 @@ mod tests {
             ("crew", stored(&["Ada"])),
             ("flags", stored(Set(["red", "blue"]))),
         ]);
-        let (key, item) = (encode_item(&key), encode_item(&item));
-        let (key, item) = (ItemView::check(&key).unwrap(), ItemView::check(&item).unwrap());
+        let key = encode_item(&key);
+        let item = encode_item(&item);
+        let key = ItemView::check(&key).unwrap();
+        let item = ItemView::check(&item).unwrap();
         let program = UpdateView::check(program).unwrap();
         [Some(&item), None].map(|item| program.apply(item, &key).map_err(|error| error.to_string()))
     }

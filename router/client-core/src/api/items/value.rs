@@ -178,7 +178,9 @@ pub(super) fn set_of(list: AttributeValue) -> ValueResult {
             list.type_name()
         )));
     };
-    let (mut texts, mut numbers, mut blobs) = (Vec::new(), Vec::new(), Vec::new());
+    let mut texts = Vec::new();
+    let mut numbers = Vec::new();
+    let mut blobs = Vec::new();
     for element in elements {
         match element {
             AttributeValue::S(text) => texts.push(text),

@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn neither_a_large_frame_nor_a_panic_disturbs_the_small_frames_around_it() {
-        let (mut buffer, large) = (SendBuffer::default(), vec![7; 2 * SMALL_BODY_BYTES_MAX]);
+        let mut buffer = SendBuffer::default();
+        let large = vec![7; 2 * SMALL_BODY_BYTES_MAX];
         assert_eq!(append_small(&mut buffer, |block| block.extend_from_slice(b"a")), None);
         let broken = |block: &mut BytesMut| {
             block.extend_from_slice(b"partial");

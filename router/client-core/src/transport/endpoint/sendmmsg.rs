@@ -92,7 +92,8 @@ mod tests {
                 receivers.iter().map(|(number, to)| datagram(to, ecn, vec![*number])).collect();
             assert_eq!(sender.send_batch(&queue), count);
             for (number, to) in receivers {
-                let (mut bytes, mut meta) = ([0; 8], [RecvMeta::default()]);
+                let mut bytes = [0; 8];
+                let mut meta = [RecvMeta::default()];
                 poll_fn(|context| to.poll_recv(context, &mut [IoSliceMut::new(&mut bytes)], &mut meta))
                     .await
                     .unwrap();
@@ -103,7 +104,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_batch_ends_before_a_datagram_that_fails_or_needs_its_own_call() {
-        let (sender, to) = (BatchSender::new(socket()), socket());
+        let sender = BatchSender::new(socket());
+        let to = socket();
         let plain = || datagram(&to, None, vec![0; 2]);
         let segmented = (Transmit { segment_size: Some(1), ..plain().0 }, plain().1);
         let marked = datagram(&to, Some(EcnCodepoint::Ect0), vec![0]);

@@ -153,7 +153,8 @@ mod tests {
 
     /// The first bytes of one batch of at most four datagrams.
     async fn batch(socket: &Socket) -> Vec<u8> {
-        let (mut bytes, mut about) = ([[0; 8]; 4], [RecvMeta::default(); 4]);
+        let mut bytes = [[0; 8]; 4];
+        let mut about = [RecvMeta::default(); 4];
         let mut buffers = bytes.each_mut().map(|bytes| IoSliceMut::new(bytes));
         let count = poll_fn(|context| socket.poll_recv(context, &mut buffers, &mut about)).await.unwrap();
         buffers[..count].iter().map(|bytes| bytes[0]).collect()

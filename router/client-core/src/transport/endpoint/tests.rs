@@ -128,12 +128,14 @@ impl AsyncUdpSocket for LossySocket {
 #[tokio::test]
 async fn all_is_answered_although_datagrams_are_lost_and_the_socket_is_full() {
     let poor = Arc::new(LossySocket { socket: socket(None).unwrap(), tries: AtomicUsize::new(0) });
-    let (server, endpoint) =
-        (Server::start(), Endpoint::on(poor.clone(), Some(poor.clone()), Arc::default()).unwrap());
+    let server = Server::start();
+    let endpoint = Endpoint::on(poor.clone(), Some(poor.clone()), Arc::default()).unwrap();
     let lines = [server.echoing(&endpoint).await, server.echoing(&endpoint).await];
     let mut requests = JoinSet::new();
     for at in 0..100 {
-        let (line, lane, body) = (lines[at % 2].clone(), Lane::ALL[at / 2 % 2], vec![at as u8; 100 * at]);
+        let line = lines[at % 2].clone();
+        let lane = Lane::ALL[at / 2 % 2];
+        let body = vec![at as u8; 100 * at];
         requests.spawn(async move { assert_eq!(call(&line, lane, &body).await, Ok(body)) });
     }
     requests.join_all().await;
@@ -143,7 +145,8 @@ async fn all_is_answered_although_datagrams_are_lost_and_the_socket_is_full() {
 #[tokio::test]
 async fn a_lane_that_is_not_read_holds_up_its_own_senders_until_it_is_read_or_lost() {
     for is_read in [true, false] {
-        let (server, endpoint) = (Server::start(), endpoint());
+        let server = Server::start();
+        let endpoint = endpoint();
         let (line, other) = server.connect(&endpoint).await;
         while is_ready(&line, Lane::Bulk) {
             line.send(Lane::Bulk, request(u64::MAX, &[0; 100_000]));
@@ -165,9 +168,11 @@ async fn a_lane_that_is_not_read_holds_up_its_own_senders_until_it_is_read_or_lo
 
 #[tokio::test]
 async fn responses_before_the_end_of_a_lane_are_delivered() {
-    let (server, endpoint) = (Server::start(), endpoint());
+    let server = Server::start();
+    let endpoint = endpoint();
     let (line, other) = server.connect(&endpoint).await;
-    let (first, second) = (line.pending.wait().unwrap(), line.pending.wait().unwrap());
+    let first = line.pending.wait().unwrap();
+    let second = line.pending.wait().unwrap();
     line.send(Lane::Small, request(first.id(), b""));
     let (mut send, _receive) = other.accept_bi().await.unwrap();
     send.write_all(&request(first.id(), b"last")).await.unwrap();
@@ -180,7 +185,8 @@ async fn responses_before_the_end_of_a_lane_are_delivered() {
 
 #[tokio::test]
 async fn a_closed_connection_does_not_affect_its_handles_next_user() {
-    let (server, endpoint) = (Server::start(), endpoint());
+    let server = Server::start();
+    let endpoint = endpoint();
     let old = server.echoing(&endpoint).await;
     old.fail("given up");
     // The task releases it after the drain period.
@@ -196,7 +202,9 @@ async fn a_closed_connection_does_not_affect_its_handles_next_user() {
 
 #[tokio::test]
 async fn a_failed_handshake_has_a_reason_and_is_not_a_lost_connection() {
-    let (server, stranger, endpoint) = (Server::start(), Server::start(), endpoint());
+    let server = Server::start();
+    let stranger = Server::start();
+    let endpoint = endpoint();
     let line = endpoint.connect(stranger.trusted.clone(), server.endpoint.local_addr().unwrap(), NAME);
     let accepting = async { server.endpoint.accept().await.unwrap().await.unwrap_err() };
     let (answer, _) = tokio::join!(call(&line, Lane::Small, b""), accepting);
@@ -206,7 +214,8 @@ async fn a_failed_handshake_has_a_reason_and_is_not_a_lost_connection() {
 
 #[tokio::test]
 async fn a_closed_endpoint_notifies_peers_and_stops_connecting() {
-    let (server, endpoint) = (Server::start(), endpoint());
+    let server = Server::start();
+    let endpoint = endpoint();
     let (line, other) = server.connect(&endpoint).await;
     endpoint.close();
     let closed = Err(ConnectionLost(CLOSED.into()));
@@ -220,7 +229,8 @@ async fn a_closed_endpoint_notifies_peers_and_stops_connecting() {
 fn no_caller_waits_for_a_stopped_runtime() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (_endpoint, lines) = runtime.block_on(async {
-        let (server, endpoint) = (Server::start(), endpoint());
+        let server = Server::start();
+        let endpoint = endpoint();
         let lines = [server.echoing(&endpoint).await, server.dial(&endpoint)];
         (endpoint, lines)
     });

@@ -78,7 +78,8 @@ pub fn kept_global(
         let same = there()
             .find(|(index, key)| index.projection == projection && spec.has_key(&key.partition, &key.sort));
         let (index, _) = same.ok_or_else(|| unknown(spec))?;
-        let (name, own) = (spec.name(), spec.throughput()?);
+        let name = spec.name();
+        let own = spec.throughput()?;
         if own.is_some() && throughput.is_none() {
             return Err(ApiError::validation(format!(
                 "Invalid Request: Cannot override ProvisionedThroughput unless BillingMode is PROVISIONED for index {name}"

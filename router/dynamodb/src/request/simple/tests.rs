@@ -17,7 +17,8 @@ fn check(parser: &mut SimpleParser, body: &[u8]) -> bool {
         for key_type in [KeyType::S, KeyType::N, KeyType::B] {
             let attribute = |name: &str| KeyAttribute { name: name.into(), key_type };
             for sort in [None, Some(attribute("b"))] {
-                let (schema, mut key) = (KeySchema { partition: attribute("a"), sort }, vec![7]);
+                let schema = KeySchema { partition: attribute("a"), sort };
+                let mut key = vec![7];
                 let found = simple.encode_key(&schema, &mut key).map(|()| key);
                 assert_eq!(found, general(&schema, attributes), "{shown}");
             }

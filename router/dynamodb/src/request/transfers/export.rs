@@ -118,7 +118,8 @@ impl ExportTable {
             json.s3_sse_kms_key_id.as_deref(),
             1..=KEY_CHARACTERS_MAX,
         );
-        let (bucket, owner) = (json.s3_bucket.as_deref(), json.s3_bucket_owner.as_deref());
+        let bucket = json.s3_bucket.as_deref();
+        let owner = json.s3_bucket_owner.as_deref();
         check_bucket(&mut constraints, "", [bucket, owner], ("s3Prefix", json.s3_prefix.as_deref()));
         let kinds = ["FULL_EXPORT", "INCREMENTAL_EXPORT"];
         constraints.one_of("exportType", json.export_type.as_deref(), &kinds);

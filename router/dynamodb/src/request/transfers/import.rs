@@ -98,7 +98,8 @@ impl ImportTable {
         constraints.one_of("inputCompressionType", json.input_compression_type.as_deref(), &packings);
         let wanted = constraints.required("tableCreationParameters", json.table_creation_parameters);
         constraints.check()?;
-        let (source, wanted) = (source.unwrap_or_default(), wanted.unwrap_or_default().to_string());
+        let source = source.unwrap_or_default();
+        let wanted = wanted.unwrap_or_default().to_string();
         Ok(ImportTable {
             table: CreateTable::parse_under("tableCreationParameters.", wanted.as_bytes())?,
             format: match format {

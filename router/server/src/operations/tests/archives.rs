@@ -80,7 +80,9 @@ impl Fixture {
             time: Timestamp(at_ms * 1_000_000),
             parts: vec![Part { lower: Vec::new(), upper: None, source }],
         };
-        let (days, earliest_ms, latest_ms) = (Some(35), Some(1), Some(now_ms()));
+        let days = Some(35);
+        let earliest_ms = Some(1);
+        let latest_ms = Some(now_ms());
         let recovery = Recovery { table: row.id, days, earliest_ms, latest_ms };
         let calls = AtomicU32::new(0);
         let is_busy = move || calls.fetch_add(1, Ordering::Relaxed) < refusals;
@@ -246,7 +248,8 @@ async fn delete_table(client: &Client) -> String {
 #[tokio::test]
 async fn a_deletion_waits_for_its_backup_and_fails_with_it() {
     for (last, is_deleted) in [(Some(Cause::FinalBackupFailed), false), (None, true)] {
-        let ((cluster, client), calls) = (with_table().await, Arc::new(Mutex::new(Vec::new())));
+        let (cluster, client) = with_table().await;
+        let calls = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&calls);
         cluster.intercept(move |request| {
             let Ok((_, call)) = DeleteTable::read(request.frame()) else { return Some(request) };

@@ -23,7 +23,8 @@ const VALUES: usize = 30_000;
 pub(super) async fn measured<T>(mut request: Pin<Box<impl Future<Output = T>>>) -> T {
     LARGEST_STEP.take();
     poll_fn(|context| {
-        let (before, (count_max, bytes_max)) = (allocations(), LARGEST_STEP.get());
+        let before = allocations();
+        let (count_max, bytes_max) = LARGEST_STEP.get();
         let (polled, bytes) = peak_bytes(|| request.as_mut().poll(context));
         LARGEST_STEP.set((count_max.max(allocations() - before), bytes_max.max(bytes)));
         polled
@@ -79,7 +80,8 @@ async fn no_operation_expands_a_worst_case_item_on_the_worker() {
     let nested = (1..30).fold(r#"{"NULL":true}"#.to_owned(), |inner, _| list(&inner, 1));
     let mut costly = Vec::new();
     for (element, values) in [(r#"{"N":"1"}"#, 1), (r#"{"M":{}}"#, 1), (r#"{"SS":[""]}"#, 1), (&nested, 30)] {
-        let (cluster, list) = (Cluster::start().await, list(element, VALUES / values));
+        let cluster = Cluster::start().await;
+        let list = list(element, VALUES / values);
         let client = cluster.client().await;
         create_table(&client, "ships", "id").await;
         for (operation, template) in REQUESTS {

@@ -206,8 +206,9 @@ impl Rounds {
             records: Arc::default(),
             held,
         };
-        let (is_holding, messages, records) =
-            (rounds.is_holding.clone(), rounds.write_messages.clone(), rounds.records.clone());
+        let is_holding = rounds.is_holding.clone();
+        let messages = rounds.write_messages.clone();
+        let records = rounds.records.clone();
         cluster.intercept(move |request| {
             if is_write(&request) {
                 messages.fetch_add((!request.is_batched()).into(), Ordering::Relaxed);
@@ -249,7 +250,8 @@ impl Rounds {
         self.write_messages.store(0, Ordering::Relaxed);
         self.records.store(0, Ordering::Relaxed);
         self.is_holding.store(true, Ordering::Relaxed);
-        let (mut request, mut cost) = (pin!(request), Cost::default());
+        let mut request = pin!(request);
+        let mut cost = Cost::default();
         let response = loop {
             tokio::select! {
                 biased;

@@ -47,7 +47,9 @@ async fn the_pages_of_many_partitions_are_those_of_one() {
     for (lower, upper) in [(vec![], None), (vec![0x21], Some(vec![0xC7]))] {
         for (items_max, bytes_max) in limits {
             for reverse in [false, true] {
-                let (lower, upper, consistency) = (lower.clone(), upper.clone(), Consistency::Strong);
+                let lower = lower.clone();
+                let upper = upper.clone();
+                let consistency = Consistency::Strong;
                 let request =
                     RangeRequest { lower, upper, consistency, reverse, items_max, bytes_max, filter: None };
                 let expected = pages(&client, &one, request.clone()).await;

@@ -97,7 +97,8 @@ mod tests {
             (TransactKind::Check, Some("York"), 0),
         ];
         for (kind, old, half_units) in cases {
-            let (table, key) = (table.clone(), Vec::new());
+            let table = table.clone();
+            let key = Vec::new();
             let action = Transact { table, key, kind, condition: None, return_old_on_failure: true };
             let old = old.map(item);
             let used = |capacity| used_by(capacity, &action, old.as_deref());

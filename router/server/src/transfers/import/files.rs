@@ -82,7 +82,8 @@ impl<O: Objects> Storage for Bucket<'_, O> {
 
     async fn list(&self, prefix: &str) -> Result<Listing, Failure> {
         let folder = prefix.rsplit_once('/').map_or(String::new(), |(folder, _)| format!("{folder}/"));
-        let (mut files, mut after) = (Listing::new(), String::new());
+        let mut files = Listing::new();
+        let mut after = String::new();
         loop {
             let listed = match self.objects.list(&folder, &after).await {
                 Ok(listed) => listed,

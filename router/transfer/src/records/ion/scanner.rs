@@ -48,10 +48,14 @@ pub fn blank_bytes(text: &[u8], is_last: bool) -> Option<usize> {
 
 /// Scans the value that starts a text. `is_last` means that the file ends with the text.
 pub fn scan(text: &[u8], is_last: bool) -> Scan {
-    let (mut at, mut depth, mut rejection) = (0, 0, None);
+    let mut at = 0;
+    let mut depth = 0;
+    let mut rejection = None;
     // A lower bound of the item's size, which grows with every value that the parser would allocate.
-    let (mut size, mut size_max) = (0, SIZE_MAX);
-    let (mut previous, mut in_set): (&[u8], bool) = (b"", false);
+    let mut size = 0;
+    let mut size_max = SIZE_MAX;
+    let mut previous: &[u8] = b"";
+    let mut in_set: bool = false;
     loop {
         let Some(blank) = blank_bytes(&text[at..], is_last) else { return Scan::Partial };
         let starts_line = text[at..at + blank].contains(&b'\n');

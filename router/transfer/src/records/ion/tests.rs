@@ -102,7 +102,8 @@ fn errors_include_the_position() {
 fn every_layout_and_encoding_is_recognised_and_gives_the_same_items() {
     let first = r#"{Item:{pk:"a}",name:-1.50,i:0x10,f:2.5e0,b:{{//8=}},z:null.int,m:{l:[[],{}]}}}"#;
     let second = "{Item:{pk:'''b\n''' /* } */ '''c''',nullable:$dynamodb_NS::[1,2d3],true_1:$dynamodb_BS::[{{}}],nano:0}}";
-    let (lines, list) = (format!("$ion_1_0 {first}\n$ion_1_0 {second}\n"), format!("[{first}, {second}]"));
+    let lines = format!("$ion_1_0 {first}\n$ion_1_0 {second}\n");
+    let list = format!("[{first}, {second}]");
     assert_eq!(accepted(&*lines), [true, true], "{:?}", all(&*lines));
     let pretty: String =
         Element::read_all(&lines).unwrap().encode_as(v1_0::Text.with_format(TextFormat::Pretty)).unwrap();
@@ -130,7 +131,8 @@ fn a_truncated_record_costs_only_itself() {
             assert_eq!(accepted(&*text), [true, false, true, true], "{text}");
         }
     }
-    let (one, two) = (binary(line), binary(&line.repeat(2)));
+    let one = binary(line);
+    let two = binary(&line.repeat(2));
     for end in one.len() + 1..two.len() {
         assert_eq!(accepted(&two[..end]), [true, false], "{end}");
     }

@@ -16,7 +16,9 @@ pub fn prepare(value: &[u8]) -> Result<Cow<'_, str>, Unreadable> {
     if !value.windows(2).any(|pair| matches!(pair, [b'$', b'0'..=b'9'] | [b'\\', b'u' | b'U'])) {
         return Ok(text.into());
     }
-    let (mut prepared, mut copied, mut end) = (String::new(), 0, 0);
+    let mut prepared = String::new();
+    let mut copied = 0;
+    let mut end = 0;
     while let Some(start) = blank_bytes(&value[end..], true).map(|blank| end + blank)
         && let Ok(length) = token_bytes(&value[start..], true)
     {

@@ -30,7 +30,8 @@ fn texts<const N: usize>(expected: [(u64, &str); N]) -> Vec<(u64, Result<String,
 
 #[test]
 fn values_come_one_by_one_however_they_are_laid_out() {
-    let (a, b) = (r#"{"pk":"a"}"#, r#"{"pk":"b"}"#);
+    let a = r#"{"pk":"a"}"#;
+    let b = r#"{"pk":"b"}"#;
     let pretty = "{\n  \"pk\": \"a\"\n}";
     let cases = [
         ("".to_owned(), vec![]),

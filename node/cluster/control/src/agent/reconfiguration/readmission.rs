@@ -19,7 +19,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     /// See [`ReconfigureError`]; the orphan must be kept for now.
     pub fn take_back(self: &Rc<Self>, request: &TakeBack) -> Result<(), ReconfigureError> {
         let waits = |reason: &str| Err(ReconfigureError::InProgress(reason.to_owned()));
-        let (id, generation) = (request.partition, request.generation);
+        let id = request.partition;
+        let generation = request.generation;
         let partition = self.led(id, generation)?;
         if partition.may_vote(request.member) {
             return waits("it is a current or pending member of its group");
@@ -73,8 +74,9 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     ) -> Option<&'static str> {
         let mut in_flight = self.in_flight.borrow_mut();
         let present = in_flight.get(&query.partition).filter(|present| present.failure.is_none())?;
-        let (change, stage, is_created) =
-            (present.change, present.stage, present.created.contains(&query.member));
+        let change = present.change;
+        let stage = present.stage;
+        let is_created = present.created.contains(&query.member);
         if log.is_some_and(|log| self.preempts(members, query, &log, &change)) {
             // The preempted command is retried by its requester. It then proceeds even if this orphan is not
             // readmitted.
@@ -121,7 +123,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         change: &Change,
     ) -> Result<(), String> {
         let Change::Replace { lost, to, kind: MemberKind::Log } = *change else { return Ok(()) };
-        let (id, generation) = (partition.row().id, partition.row().generation);
+        let id = partition.row().id;
+        let generation = partition.row().generation;
         let moves = |descriptor: ReplicaDescriptor| {
             descriptor.member == lost && descriptor.kind == MemberKind::Log && descriptor.place != to
         };

@@ -32,7 +32,8 @@ pub(super) async fn build(
     slices.for_each(used.clone(), |set| others.extend((!builder.keep(set, REPLICAS)).then_some(set))).await;
     // A pair from a triple that was kept lets a new core take over groups by moving only one replica each.
     slices.for_each(others.into_iter().chain(used), |set| _ = builder.keep(set, REPLICAS - 1)).await;
-    let (kept, count) = (builder.sets.len(), builder.quotas.copysets);
+    let kept = builder.sets.len();
+    let count = builder.quotas.copysets;
     builder.sets.resize(count, Vec::new());
     let mut free = Vec::new();
     slices.for_each(0..builder.quotas.zones.len(), |zone| free.push(builder.take_free(zone))).await;

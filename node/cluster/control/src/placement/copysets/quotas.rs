@@ -80,7 +80,8 @@ impl Quotas {
     /// Takes a position for a core that is free.
     pub fn take(&mut self, core: ShardAddr) {
         let node = self.nodes.get_mut(&core.node).expect("a free core is in the topology");
-        let (zone, taken) = (&mut self.zones[node.zone], &mut node.taken[usize::from(core.shard.0)]);
+        let zone = &mut self.zones[node.zone];
+        let taken = &mut node.taken[usize::from(core.shard.0)];
         *taken += 1;
         if *taken > zone.per_core {
             zone.spare -= usize::from(node.extra == 0);
@@ -93,7 +94,8 @@ impl Quotas {
 fn zone_shares(sizes: &[usize], copysets: usize) -> Vec<usize> {
     let mut order: Vec<usize> = (0..sizes.len()).collect();
     order.sort_indirect_by_key(|&zone| sizes[zone]);
-    let (mut positions, mut cores) = (REPLICAS * copysets, sizes.iter().sum::<usize>());
+    let mut positions = REPLICAS * copysets;
+    let mut cores = sizes.iter().sum::<usize>();
     let mut shares = vec![0; sizes.len()];
     for &zone in order.iter().rev() {
         shares[zone] = (positions * sizes[zone]).div_ceil(cores).min(copysets);

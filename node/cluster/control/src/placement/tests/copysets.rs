@@ -81,8 +81,8 @@ fn new_nodes_get_their_share_and_about_as_much_else_moves() {
         let mut world = cluster(&["a", "b", "c"].repeat(per_zone), 6, 720);
         world.settle();
         let new: Vec<u32> = added.iter().map(|zone| join(&mut world, zone, 6)).collect();
-        let (moved, received) =
-            (moved(&mut world), new.iter().map(|&node| world.copies_on(node)).sum::<usize>());
+        let moved = moved(&mut world);
+        let received = new.iter().map(|&node| world.copies_on(node)).sum::<usize>();
         let share =
             if added == ["d"] { 3 * 720 / (3 * per_zone + 1) } else { added.len() * 720 / (per_zone + 1) };
         assert!(
@@ -171,7 +171,8 @@ fn random_clusters_without_copysets_converge_to_them_and_stay_after_a_failover()
             assert!(group.leader_zone.as_deref().is_none_or(|wanted| wanted == zone), "{group:?}");
         }
         // A group on every copyset.
-        let (before, mut usage) = (world.view.copysets.all(), Usage::default());
+        let before = world.view.copysets.all();
+        let mut usage = Usage::default();
         let member = |place| ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place };
         before.iter().for_each(|set| usage.add(PartitionId(1), &set.map(member)));
         let topology = Topology::new(&world.view.nodes, 0, u64::MAX);

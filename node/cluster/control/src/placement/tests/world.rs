@@ -102,7 +102,8 @@ impl World {
     pub(crate) fn add_log_replicas(&mut self) {
         self.elect();
         let node = |node: &NodeView| {
-            let (zone, host) = (node.zone.clone(), String::new());
+            let zone = node.zone.clone();
+            let host = String::new();
             let address =
                 NodeAddress { id: node.id, zone, host, port_base: 7000, shards: node.shards.len() as u16 };
             MapNode { address, store: 1, life: node.status }
@@ -197,7 +198,8 @@ impl World {
     }
 
     pub(crate) fn execute(&mut self, step: &Step) {
-        let (nodes, groups) = (&self.view.nodes, &mut self.view.groups);
+        let nodes = &self.view.nodes;
+        let groups = &mut self.view.groups;
         let node = |place: &ShardAddr| &nodes[place.node.0 as usize - 1];
         assert!(step.new_shards().iter().all(|place| node(place).status == UP), "{step:?}");
         let group = groups.iter_mut().find(|group| group.id == step.partition()).unwrap();

@@ -14,8 +14,9 @@ use evenkeel_wire::{decode, encode, frame};
 
 fn index(name: &str, attribute: &str) -> IndexChange {
     let partition = vec![KeyAttribute { name: attribute.to_owned(), key_type: KeyType::S }];
-    let (name, key, status) =
-        (name.to_owned(), IndexKey { partition, sort: Vec::new() }, IndexStatus::Creating);
+    let name = name.to_owned();
+    let key = IndexKey { partition, sort: Vec::new() };
+    let status = IndexStatus::Creating;
     let index = GlobalIndex {
         name,
         table: TableId(0),
@@ -96,7 +97,8 @@ fn a_region_catches_up_with_all_changes_that_it_missed() {
 
 #[test]
 fn a_vector_index_is_shared_by_all_regions() {
-    let (world, vector) = (World::new(&["b"]), VectorIndex::new("near", "v", 3, Distance::Cosine));
+    let world = World::new(&["b"]);
+    let vector = VectorIndex::new("near", "v", 3, Distance::Cosine);
     let create = IndexChange::Create(GlobalIndex::from(vector.clone()).encode());
     let add = || world.update("a", |update| update.index = Some(create.clone()));
     let provision = || world.update("b", |update| update.change.billing = Some(Billing::Provisioned(1, 1)));

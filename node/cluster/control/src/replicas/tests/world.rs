@@ -86,7 +86,9 @@ impl World {
         let own = ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place: SHARD };
         let host = Rc::new(Host::new(self.clock.clone(), PartitionRow::catalogue(vec![own])));
         host.rows.replace(snapshot.rows);
-        let (id, zone, life) = (SHARD.node, "z".to_owned(), NodeStatus::Up);
+        let id = SHARD.node;
+        let zone = "z".to_owned();
+        let life = NodeStatus::Up;
         let node = NodeRow {
             id,
             zone,
@@ -99,8 +101,9 @@ impl World {
             since_ms: 0,
         };
         host.preload(&node_key(id), &node.to_attributes());
-        let (world, configs, (tables, is_deposed)) =
-            (self.clone(), snapshot.configs.into(), Default::default());
+        let world = self.clone();
+        let configs = snapshot.configs.into();
+        let (tables, is_deposed) = Default::default();
         let region =
             Rc::new(Region { world, name: name.to_owned(), host: host.clone(), configs, tables, is_deposed });
         let control = Control::on(
@@ -140,7 +143,9 @@ impl World {
     }
 
     pub fn create_table(&self, at: &str) {
-        let (name, schema, billing) = (TABLE.to_owned(), catalogue::schema(), wire::Billing::OnDemand);
+        let name = TABLE.to_owned();
+        let schema = catalogue::schema();
+        let billing = wire::Billing::OnDemand;
         let request =
             wire::CreateTable { name, schema, billing, deletion_protection: false, tags: Vec::new() };
         self.submit(at, &request).unwrap();
@@ -208,8 +213,8 @@ impl World {
 async fn send_heartbeats(control: Rc<Control>) {
     while !control.is_closing() {
         for shard in [0, 1].map(ShardId) {
-            let (place, load) =
-                (ShardAddr { shard, ..SHARD }, wire::ShardLoad { free_bytes: 1 << 40, ..Default::default() });
+            let place = ShardAddr { shard, ..SHARD };
+            let load = wire::ShardLoad { free_bytes: 1 << 40, ..Default::default() };
             let (changed, led) = Default::default();
             let report =
                 wire::ShardReport { place, incarnation: 1, load, map_version: 0, changed, upto: 1, led };
@@ -265,7 +270,8 @@ impl Regions for Region {
         request: &'a wire::ConfigureReplication,
     ) -> Reply<'a, Timestamp> {
         let mut configs = self.configs.borrow_mut();
-        let (known, new) = (configs.entry(request.partition).or_default(), &request.config);
+        let known = configs.entry(request.partition).or_default();
+        let new = &request.config;
         if (new.version, new.horizon) > (known.version, known.horizon) {
             known.clone_from(new);
         }
@@ -281,9 +287,10 @@ impl Regions for Region {
         _: ShardAddr,
         request: &'a wire::AskPartitionReport,
     ) -> Reply<'a, wire::PartitionReport> {
-        let (world, configs) = (&self.world, self.configs.borrow());
-        let (config, is_last) =
-            (&configs[&request.partition], configs.keys().next_back() == Some(&request.partition));
+        let world = &self.world;
+        let configs = self.configs.borrow();
+        let config = &configs[&request.partition];
+        let is_last = configs.keys().next_back() == Some(&request.partition);
         let peer = |Peer { replica, region, round }: &Peer| {
             let is_stalled = is_last && world.stalled.get() == format!("{}{region}", self.name);
             let accepts =

@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn a_flapping_node_is_abandoned_and_retried_later() {
-        let (mut flapping, mut now_ms) = (FlappingNodes::default(), 1000);
+        let mut flapping = FlappingNodes::default();
+        let mut now_ms = 1000;
         while node_status(&mut flapping, now_ms) != NodeStatus::Down {
             assert!(now_ms <= 1000 + LOST_AFTER_MS);
             flapping.record(NODE, now_ms);

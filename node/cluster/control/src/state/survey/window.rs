@@ -25,7 +25,8 @@ impl Window {
         let occupied = || subsets.iter().filter(|&&subset| !view.ids(subset).is_empty());
         let share = count.div_ceil(occupied().count().max(1));
         for &subset in occupied() {
-            let (ids, last) = (view.ids(subset), self.0.entry(subset).or_default());
+            let ids = view.ids(subset);
+            let last = self.0.entry(subset).or_default();
             for &id in ids.range((Excluded(*last), Unbounded)).chain(ids.range(..=*last)).take(share) {
                 slices.yield_if_due().await;
                 selected.insert(id);
@@ -43,7 +44,8 @@ mod tests {
 
     #[test]
     fn each_group_has_its_turn_and_a_small_subset_is_always_selected() {
-        let (mut view, mut window) = (CatalogueView::default(), Window::default());
+        let mut view = CatalogueView::default();
+        let mut window = Window::default();
         for id in (1..=7).map(PartitionId) {
             let table = TableId(u64::from(id.0 == 5));
             view.set_partition(id, Some(PartitionRow { id, table, ..PartitionRow::catalogue(Vec::new()) }));

@@ -51,7 +51,8 @@ fn name_fault(features: &TableFeatures) -> Option<String> {
 
 /// Validates the keys: each key attribute needs a single type and a valid name.
 fn key_fault(table: &TableRow) -> Option<String> {
-    let (schema, features) = (&table.schema, &table.features);
+    let schema = &table.schema;
+    let features = &table.features;
     if !features.local.is_empty() && schema.sort.is_none() {
         return Some("local indexes require a table with a sort key".to_owned());
     }
@@ -88,7 +89,8 @@ fn vector_fault(table: &TableRow) -> Option<String> {
     let mut dimensions = SortedMap::new();
     table.features.vectors().filter(|(index, _)| index.status != IndexStatus::Deleting).find_map(
         |(_, index)| {
-            let (attribute, mut names) = (&index.attribute, BTreeSet::new());
+            let attribute = &index.attribute;
+            let mut names = BTreeSet::new();
             let fault = if table.throughput.is_some() {
                 "the table's billing mode must be PAY_PER_REQUEST".to_owned()
             } else if !(1..=VECTOR_DIMENSIONS_MAX).contains(&index.dimensions) {
