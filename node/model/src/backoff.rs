@@ -29,7 +29,9 @@ impl<T: Copy + Ord + Add<Output = T>> Backoff<T> {
     /// The delay after this many more doublings, for callers that count their failures.
     pub fn delay_after(mut self, doublings: u32) -> T {
         // Any delay has reached its limit by then.
-        (0..doublings.min(u128::BITS)).for_each(|_| self.grow());
+        for _ in 0..doublings.min(u128::BITS) {
+            self.grow();
+        }
         self.delay.min(self.max)
     }
 

@@ -212,11 +212,15 @@ impl IndexKey {
     pub fn prefix(&self, values: &[KeyValue]) -> Vec<u8> {
         let (partition, sort) = values.split_at(self.partition.len());
         let mut key = vec![0; 8];
-        partition.iter().for_each(|value| value.encode(&mut key));
+        for value in partition {
+            value.encode(&mut key);
+        }
         let hash = xxh3_64(&key[8..]);
         key[..8].copy_from_slice(&hash.to_be_bytes());
         key.push(INDEX_TABLE);
-        sort.iter().for_each(|value| value.encode(&mut key));
+        for value in sort {
+            value.encode(&mut key);
+        }
         key
     }
 

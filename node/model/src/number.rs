@@ -200,7 +200,9 @@ impl Number {
         }
         out.push(0);
         if self.negative {
-            out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+            for byte in &mut out[start..] {
+                *byte = !*byte;
+            }
         }
     }
 

@@ -136,6 +136,8 @@ impl Delayed {
     }
 
     fn flush(&self) {
-        self.lanes.borrow_mut().drain(..).for_each(|lane| lane.flush());
+        for lane in self.lanes.borrow_mut().drain(..) {
+            lane.flush();
+        }
     }
 }

@@ -264,8 +264,12 @@ impl NodeConfig {
         let base = path.parent().unwrap_or(Path::new(""));
         config.node.data.locate(base);
         config.tls.locate(base);
-        config.encryption.iter_mut().for_each(|section| section.locate(base));
-        config.admin.iter_mut().for_each(|admin| admin.locate(base));
+        if let Some(section) = &mut config.encryption {
+            section.locate(base);
+        }
+        if let Some(admin) = &mut config.admin {
+            admin.locate(base);
+        }
         config.add_own_entry()?;
         config.check()?;
         config.fit(&given, config.resources()?)?;

@@ -81,7 +81,9 @@ mod tests {
                     40 if shard == ShardId(5) => (Failure, 1),
                     _ => (Failure, 0),
                 };
-                (0..count).for_each(|_| changes.record(cause, PartitionId(second), Some(NodeId(3))));
+                for _ in 0..count {
+                    changes.record(cause, PartitionId(second), Some(NodeId(3)));
+                }
                 log.observe(shard, changes);
             }
             lines.extend(log.take_due(start + Duration::from_secs(second)).map(|line| (second, line)));

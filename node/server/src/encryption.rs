@@ -213,7 +213,9 @@ impl KeyManager for NodeKeys {
     }
 
     fn confirm(&self) {
-        self.archive_keyring.iter().for_each(|keyring| keyring.set_confirmed(true));
+        if let Some(keyring) = &self.archive_keyring {
+            keyring.set_confirmed(true);
+        }
     }
 
     fn change(&self, change: ChangeKeys) -> KeyFuture<'_, Result<(), String>> {

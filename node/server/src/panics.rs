@@ -52,7 +52,9 @@ pub fn exit_on_core_panic() {
         let record = describe(panic);
         let own = SHARD.try_with(|shard| shard.borrow().clone()).ok().flatten();
         if containment::claim(&record.location) {
-            own.iter().for_each(|own| own.panics.set_last(record.report(false)));
+            if let Some(own) = &own {
+                own.panics.set_last(record.report(false));
+            }
             if let Some(suppressed) = LOG_LIMITER.with_borrow_mut(|limiter| limiter.admit(Instant::now())) {
                 print(panic);
                 tracing::error!(
@@ -69,7 +71,9 @@ pub fn exit_on_core_panic() {
             std::thread::sleep(RECORD_TIMEOUT);
             std::process::exit(1);
         }));
-        own.iter().for_each(|own| save(&record, own, &shards));
+        if let Some(own) = &own {
+            save(&record, own, &shards);
+        }
         print(panic);
         tracing::error!(partition = record.partition.0, "a core panicked: the process exits");
         output::flush();

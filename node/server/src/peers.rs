@@ -283,7 +283,9 @@ impl Peers {
             let lane = self.dial(address, port, &node_name(place.node), timeout).await?;
             let failure = RefCell::new(Some("the connection is no longer needed".to_owned()));
             let _end = scopeguard::guard((), |()| {
-                failure.take().iter().for_each(|reason| lane.connection().close(CloseCode::Unwanted, reason))
+                if let Some(reason) = failure.take() {
+                    lane.connection().close(CloseCode::Unwanted, &reason);
+                }
             });
             let greeted = self.handshake(&lane, place).await;
             failure.replace(greeted.clone().err());

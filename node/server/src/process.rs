@@ -309,7 +309,9 @@ impl NodeHandle {
     pub fn stop(self) -> Result<(), NodeError> {
         self.stop.send_replace(true);
         self.flushed.into_inner().expect("it is never locked").iter().take(self.cores.len()).for_each(drop);
-        self.archive.iter().for_each(ArchiveThread::close);
+        if let Some(thread) = &self.archive {
+            thread.close();
+        }
         let node = self.node;
         let mut first = Ok(());
         for (shard, core) in self.cores {
@@ -320,7 +322,9 @@ impl NodeHandle {
             };
             first = first.and(ended);
         }
-        self.archive.into_iter().for_each(ArchiveThread::end);
+        if let Some(thread) = self.archive {
+            thread.end();
+        }
         first
     }
 }

@@ -164,7 +164,9 @@ impl Sampler {
             if shard.at.elapsed() < 2 * INTERVAL {
                 requests.add(shard.native, 1.0);
                 denied += shard.denied;
-                shard.tables.iter().for_each(|(id, rates)| tables.entry(*id).or_default().add(*rates, 1.0));
+                for (id, rates) in shard.tables.iter() {
+                    tables.entry(*id).or_default().add(*rates, 1.0);
+                }
             }
         }
         let table_ids = busiest(tables.into_iter().collect()).into_iter().collect();

@@ -131,7 +131,9 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     };
     let holders = initial_members.iter().map(|founder| founder.place);
     let nodes = Rc::new(Nodes::new(plan.config.addresses(), holders.collect()));
-    initial.for_each(|member| nodes.add_hint(member.clone()));
+    for member in initial {
+        nodes.add_hint(member.clone());
+    }
     let cluster = plan.config.cluster_id().expect("checked when the configuration was read");
     let names = plan.names.clone();
     let own = place.node;
@@ -259,8 +261,10 @@ async fn work(
             );
         }
         // A new node gets no requests before it has joined the cluster.
-        if has_joined || !plan.store.is_fresh {
-            ready.take().into_iter().for_each(|ready| ready());
+        if (has_joined || !plan.store.is_fresh)
+            && let Some(ready) = ready.take()
+        {
+            ready();
         }
         let is_full = service.context.shard.is_disk_full();
         if is_full {

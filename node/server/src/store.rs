@@ -65,7 +65,9 @@ pub struct ShardStore {
 impl Store {
     /// Opens a node's drives, and adapts their layout to the configuration. Also returns the keyring of an encrypted node.
     pub fn open(config: &NodeConfig) -> Result<(Store, Option<Keyring>), StoreError> {
-        config.shards_notice().iter().for_each(|notice| tracing::info!("the node {notice}"));
+        if let Some(notice) = config.shards_notice() {
+            tracing::info!("the node {notice}");
+        }
         check_key_location(config)?;
         open(&Desired::of(config))
     }
@@ -164,7 +166,9 @@ fn open(wanted: &Desired<'_>) -> Result<(Store, Option<Keyring>), StoreError> {
         let shards = plan.drives.iter().flat_map(|drive| drive.shard_directories());
         let files = shards.map(|shard| shard.join(LOCK)).filter(|file| file.exists());
         let _shards = files.map(|file| lock(&file)).collect::<Result<Vec<_>, _>>()?;
-        plan.notices.iter().for_each(|notice| tracing::warn!("{notice}"));
+        for notice in plan.notices.iter() {
+            tracing::warn!("{notice}");
+        }
         if plan.current.shards.is_empty() {
             // Before the labels, or a crash in between would leave a node that does not know that it is empty.
             rebuild::mark(wanted.paths)?;

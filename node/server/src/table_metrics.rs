@@ -69,7 +69,9 @@ impl TableReporter {
             series.publish(figures);
             self.tables.insert(table, series);
         }
-        former.values_mut().for_each(|series| series.publish(Figures::default()));
+        for series in former.values_mut() {
+            series.publish(Figures::default());
+        }
     }
 }
 
@@ -78,7 +80,9 @@ impl Series {
         let before = std::mem::replace(&mut self.published, figures);
         self.bytes.increment(figures.bytes as f64 - before.bytes as f64);
         self.items.increment(figures.items as f64 - before.items as f64);
-        self.ttl_backlog.iter().for_each(|gauge| gauge.set(figures.ttl_backlog_ms as f64 / 1e3));
+        if let Some(gauge) = &self.ttl_backlog {
+            gauge.set(figures.ttl_backlog_ms as f64 / 1e3);
+        }
         self.ttl_backlog.take_if(|_| figures.ttl_backlog_ms == 0);
     }
 }

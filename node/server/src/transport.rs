@@ -125,7 +125,9 @@ impl Transport for QuicTransport {
     }
 
     fn announce_overload(&self) {
-        self.links.iter().for_each(|links| links.announce_busy());
+        if let Some(links) = &self.links {
+            links.announce_busy();
+        }
     }
 
     fn overloaded_peers(&self) -> Vec<ShardAddr> {
@@ -133,7 +135,9 @@ impl Transport for QuicTransport {
     }
 
     fn announce_log_version(&self, version: u16) {
-        self.links.iter().for_each(|links| links.set_log_version(version));
+        if let Some(links) = &self.links {
+            links.set_log_version(version);
+        }
     }
 }
 

@@ -54,7 +54,9 @@ impl Behaviour {
 
 impl Handler for Behaviour {
     fn frames(&self, lane: &Lane, frames: impl Iterator<Item = Frame>) {
-        frames.for_each(|request| lane.send(self.respond(&request)).unwrap());
+        for request in frames {
+            lane.send(self.respond(&request)).unwrap();
+        }
     }
 
     fn opened(&self, _: &Connection) {}

@@ -33,14 +33,18 @@ impl RequestCharge {
         assert!(units >= Units::ZERO, "a request never earns capacity");
         self.charge.count(self.share.is_some());
         self.charge.settle(key, units);
-        self.share.into_iter().for_each(|share| share.settle(units));
+        if let Some(share) = self.share {
+            share.settle(units);
+        }
     }
 
     /// Settles a vector search. Its partition pays for the `work`, and its table for the `consumed` capacity.
     pub(crate) fn settle_search(self, tenant: u64, key: &[u8], work: Units, consumed: Units) {
         self.charge.count(self.share.is_some());
         self.charge.settle_search(tenant, key, work);
-        self.share.into_iter().for_each(|share| share.settle(consumed));
+        if let Some(share) = self.share {
+            share.settle(consumed);
+        }
     }
 }
 

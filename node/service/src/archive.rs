@@ -160,7 +160,9 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
             // What it knows of the store holds only under its claim. The WAL has everything that a new one needs.
             archiver.close();
             let successor = parts.archiver(archiver.shard());
-            archiver.accepted_losses().into_iter().for_each(|id| successor.accept_loss(id));
+            for id in archiver.accepted_losses() {
+                successor.accept_loss(id);
+            }
             self.archiver.replace(Some(Rc::clone(&successor)));
             archiver = successor;
         }
@@ -245,7 +247,9 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
     /// Stops uploading.
     pub fn close(&self) {
         self.is_closed.set(true);
-        self.archiver.borrow().iter().for_each(|archiver| archiver.close());
+        if let Some(archiver) = self.archiver.borrow().as_ref() {
+            archiver.close();
+        }
     }
 
     /// Whether the archiver has stopped.

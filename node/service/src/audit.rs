@@ -150,7 +150,9 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
             reported_by: Some(reporter(session)),
             ..claimed
         };
-        own.resources.iter().for_each(|resource| event.add_resource(&resource.kind, &resource.name));
+        for resource in own.resources.iter() {
+            event.add_resource(&resource.kind, &resource.name);
+        }
         if own.event_name == "PutSecuritySetting" && event.event_name != "UpdateTable" {
             // A second step of the user's action, which has its event already.
             event.event_name = own.event_name;
@@ -238,7 +240,9 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
                     || {
                         let mut event = self.event(session, frame);
                         add_table(&mut event, &table);
-                        key.iter().for_each(|key| event.add_parameter("key", key.clone()));
+                        if let Some(key) = &key {
+                            event.add_parameter("key", key.clone());
+                        }
                         with_outcome(event, response)
                     },
                 );
@@ -275,11 +279,9 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
         let mut event = request_event(self.context.now_ms(), session, &frame.header);
         if let Some(action) = catalogue_read(frame) {
             action.clone_into(&mut event.event_name);
-            decode::<Get>(frame)
-                .ok()
-                .and_then(|get| table_in(&get.key))
-                .iter()
-                .for_each(|table| add_table(&mut event, table));
+            if let Some(table) = decode::<Get>(frame).ok().and_then(|get| table_in(&get.key)) {
+                add_table(&mut event, &table);
+            }
         } else if let Some(access) = item_access(frame) {
             (event.event_name, event.event_category) = (access.action.to_owned(), Category::Data);
             match self.table_of(&access).and_then(|table| self.context.table_name(table)) {

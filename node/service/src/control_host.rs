@@ -70,7 +70,9 @@ impl<D: Disk, R: Runtime> ControlHost<D, R> {
         if former.as_ref().is_some_and(|former| former.is_attached(&partition)) {
             return;
         }
-        former.into_iter().for_each(|former| former.close());
+        if let Some(former) = former {
+            former.close();
+        }
         let live = self.context.node.settings.clone();
         let parts = ControlParts {
             runtime: self.context.runtime.clone(),

@@ -90,8 +90,12 @@ pub async fn discover<D: Disk, R: Runtime>(heartbeats: &Heartbeats<D, R>, seeds:
         let Ok((_, found)) = membership(seeds, seed).await else { return };
         if found.own.is_member() && is_lost() {
             learn(found.own.address);
-            found.nodes.into_iter().for_each(|node| nodes.add_hint(node));
-            found.catalogue.into_iter().for_each(|holder| nodes.record_holder(holder));
+            for node in found.nodes {
+                nodes.add_hint(node);
+            }
+            for holder in found.catalogue {
+                nodes.record_holder(holder);
+            }
         }
     };
     // Without a quorum every shard does this. A node's rate of handshakes must not grow with its shards.

@@ -221,7 +221,9 @@ mod tests {
     #[test]
     fn a_full_queue_evicts_only_calls_that_are_over() {
         let queue = CallQueue::default();
-        (0..=CALLS_MAX).for_each(|id| queue.offer(call(id), 0));
+        for id in 0..=CALLS_MAX {
+            queue.offer(call(id), 0);
+        }
         assert!(std::iter::from_fn(|| queue.take(0)).eq((0..CALLS_MAX).map(call)));
         queue.finish(7, CallOutcome::Success(Vec::new()));
         queue.offer(call(CALLS_MAX), 0);

@@ -133,12 +133,16 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 }
             }
             self.context.end_request(session);
-            timed_index(kind).into_iter().for_each(|index| done[index] += 1);
+            if let Some(index) = timed_index(kind) {
+                done[index] += 1;
+            }
         }
         // No response leaves before the batch ends, so one clock reading serves all.
         let latency_ns = LazyCell::new(|| self.context.runtime.now_ns().saturating_sub(began_ns));
         for (histogram, count) in self.context.counts.latencies.iter().zip(done) {
-            (0..count).for_each(|_| histogram.record(*latency_ns));
+            for _ in 0..count {
+                histogram.record(*latency_ns);
+            }
         }
     }
 
@@ -146,11 +150,15 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     #[cold]
     fn serve_after_pause(self: &Rc<Self>, channel: Rc<dyn Channel>, frames: Vec<Frame>, arrived_ns: u64) {
         // They count towards the connection's limit meanwhile, which bounds this backlog.
-        frames.iter().for_each(|_| channel.session().begin());
+        for _ in frames.iter() {
+            channel.session().begin();
+        }
         let service = Rc::clone(self);
         self.context.runtime.spawn(async move {
             service.context.runtime.sleep(BATCH_PAUSE).await;
-            frames.iter().for_each(|_| channel.session().end());
+            for _ in frames.iter() {
+                channel.session().end();
+            }
             service.serve_batch(&channel, &mut frames.into_iter(), Some(arrived_ns));
         });
     }

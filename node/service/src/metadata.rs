@@ -164,7 +164,9 @@ impl<R: Runtime> MetadataService<R> {
             let node = &nodes[turn % nodes.len()];
             turn += 1;
             let servers = self.poll_node(ShardAddr { node: node.id, shard: ShardId(0) }).await;
-            servers.into_iter().for_each(|servers| drop(self.servers.replace(servers)));
+            if let Some(servers) = servers {
+                drop(self.servers.replace(servers));
+            }
             self.denials.deliver(self.now_ms(), |events| self.append_audit(AppendAudit { events })).await;
             let is_synced = !self.servers.borrow().is_empty();
             self.runtime.sleep(if is_synced { POLL_INTERVAL } else { INITIAL_POLL_INTERVAL }).await;

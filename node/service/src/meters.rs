@@ -321,7 +321,9 @@ impl<R: Runtime> Meters<R> {
 
     /// Drops a removed partition's meter. After a split, the children inherit its load history.
     fn forget<D: Disk>(&self, shard: &Shard<D, R>, id: PartitionId, now_us: u64) {
-        shard.children(id).iter().for_each(|child| drop(self.meter(child, now_us)));
+        for child in shard.children(id).iter() {
+            drop(self.meter(child, now_us));
+        }
         self.partitions.borrow_mut().remove(&id);
         self.asleep.borrow_mut().remove(&id);
     }
@@ -381,7 +383,9 @@ fn evaluate_keys(tracked: &mut Vec<Metered>, mut led: Vec<(Units, Metered)>, cap
     let before = std::mem::replace(tracked, led.into_iter().map(|(_, metered)| metered).collect());
     let is_tracked = |id: PartitionId| tracked.iter().any(|(other, _)| *other == id);
     before.iter().filter(|(id, _)| !is_tracked(*id)).for_each(|(_, meter)| meter.forget_keys());
-    tracked.iter().for_each(|(_, meter)| meter.evaluate_keys(cap, now_us));
+    for (_, meter) in tracked.iter() {
+        meter.evaluate_keys(cap, now_us);
+    }
 }
 
 #[cfg(test)]
@@ -519,7 +523,9 @@ mod tests {
             let led = meters.iter().filter_map(|one| Some((one.1.weight()?, one.clone()))).collect();
             evaluate_keys(&mut kept, led, UNIT, second * 5_000_000);
             // Only tracked partitions record this key.
-            meters.iter().for_each(|(_, meter)| meter.settle(AccessKind::Write, Units::ZERO, UNIT, b"key"));
+            for (_, meter) in meters.iter() {
+                meter.settle(AccessKind::Write, Units::ZERO, UNIT, b"key");
+            }
             let is_tracked = |(_, meter): &&Metered| !meter.heat().keys.is_empty();
             meters.iter().filter(is_tracked).map(|(id, _)| id.0).collect()
         };

@@ -51,7 +51,9 @@ pub async fn register<D: Disk, R: Runtime>(host: &ControlHost<D, R>) -> Result<(
         Box::pin(root_key::check(&host.context, keys, waits)).await?;
     }
     registration::register(&host.context.runtime, own, || host.context.catalogue(), ask, waits).await?;
-    keys.into_iter().for_each(|keys| keys.confirm());
+    if let Some(keys) = keys {
+        keys.confirm();
+    }
     Ok(())
 }
 

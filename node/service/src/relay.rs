@@ -66,7 +66,9 @@ impl<R: Runtime> Relay<R> {
             loop {
                 let calls = inboxes[own].take().await;
                 let Some(relay) = weak.upgrade() else { return };
-                calls.for_each(|call| relay.accept(call));
+                for call in calls {
+                    relay.accept(call);
+                }
             }
         });
         relay

@@ -73,7 +73,9 @@ impl RequestCounts {
     /// Records a request's latency, if its kind is timed.
     #[inline]
     pub(crate) fn record_latency(&self, kind: Option<Kind>, latency_ns: u64) {
-        timed_index(kind).into_iter().for_each(|index| self.latencies[index].record(latency_ns));
+        if let Some(index) = timed_index(kind) {
+            self.latencies[index].record(latency_ns);
+        }
     }
 
     /// A request begins.

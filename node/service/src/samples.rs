@@ -132,7 +132,9 @@ mod tests {
         ring.push("kept", 1500, 1000);
         assert_eq!(ring.read(&mut position, 1700), [StoredSample { age_ms: 200, json: "kept".to_owned() }]);
         assert_eq!(ring.read(&mut position, 1700), []);
-        (0..200).for_each(|_| ring.push(&"x".repeat(PAGE_BYTES), 1800, 1000));
+        for _ in 0..200 {
+            ring.push(&"x".repeat(PAGE_BYTES), 1800, 1000);
+        }
         assert!(ring.bytes <= RING_BYTES_MAX);
         assert_eq!((ring.read(&mut position, 1800).len(), position), (1, ring.first + 1));
         position = u64::MAX;

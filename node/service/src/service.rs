@@ -150,7 +150,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub async fn drain(&self) {
         self.context.shard.close();
         let control = self.control.current();
-        control.iter().for_each(|control| control.close());
+        if let Some(control) = &control {
+            control.close();
+        }
         self.control.reconfigurator.close();
         self.maps.close();
         self.gateway.close();

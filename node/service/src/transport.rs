@@ -104,8 +104,12 @@ pub fn accept_welcome(frame: &Frame, place: ShardAddr, nodes: &Nodes) -> Result<
     if found != place {
         return Err(format!("its address is used by {found}"));
     }
-    welcome.nodes.iter().for_each(|node| nodes.add_hint(node.into()));
-    welcome.catalogue.iter().for_each(|holder| nodes.record_holder(holder.into()));
+    for node in welcome.nodes.iter() {
+        nodes.add_hint(node.into());
+    }
+    for holder in welcome.catalogue.iter() {
+        nodes.record_holder(holder.into());
+    }
     Ok(())
 }
 
@@ -151,7 +155,11 @@ pub async fn try_in_turn<T, Fut: Future<Output = Result<T, Option<ShardAddr>>>>(
         request.push(place);
         match ask(place).await {
             Ok(reply) => return Some((place, reply)),
-            Err(leader) => leader.into_iter().for_each(|leader| next.push_front(leader)),
+            Err(leader) => {
+                if let Some(leader) = leader {
+                    next.push_front(leader);
+                }
+            }
         }
     }
     None

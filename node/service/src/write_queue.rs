@@ -316,8 +316,9 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         if uses_links {
             let mut lanes = self.writes.lanes.borrow_mut();
             let for_links = lanes.values_mut().filter(|lane| lane.shortage == Shortage::Link);
-            for_links
-                .for_each(|lane| lane.paused_until_ns = lane.paused_until_ns.max(now_ns + LINK_PAUSE_NS));
+            for lane in for_links {
+                lane.paused_until_ns = lane.paused_until_ns.max(now_ns + LINK_PAUSE_NS);
+            }
         }
         true
     }

@@ -203,7 +203,9 @@ impl Cipher {
         bytes.extend_from_slice(&u32::from(self.shard.0).to_le_bytes());
         bytes.extend_from_slice(&segment.to_le_bytes());
         bytes.extend_from_slice(&offset.to_le_bytes());
-        fields.iter().for_each(|field| bytes.extend_from_slice(field));
+        for field in fields {
+            bytes.extend_from_slice(field);
+        }
         bytes
     }
 }

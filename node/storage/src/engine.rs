@@ -307,7 +307,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let memtable = partitions.get_mut(id).map(|partition| partition.content.retire_memtable());
         let released = partitions.remove(id, RecordLocation { segment, frame });
         self.inner.state.free_in_background(memtable.unwrap_or_default());
-        released.into_iter().for_each(|segment| log.unpin_when_durable(frame, segment));
+        for segment in released {
+            log.unpin_when_durable(frame, segment);
+        }
         let durable = log.commits.wait(frame);
         drop((log, partitions));
         self.inner.schedule.wake_flusher();

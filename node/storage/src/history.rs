@@ -67,7 +67,9 @@ mod tests {
 
     fn history(frames: &[(u64, u64)]) -> History {
         let mut history = History::default();
-        frames.iter().for_each(|&(session, frame)| history.pass(session, frame));
+        for &(session, frame) in frames {
+            history.pass(session, frame);
+        }
         history
     }
 
@@ -79,7 +81,9 @@ mod tests {
         // The disk was copied when frame 5 was the last one, and the copy is started again and again.
         let mut old = history(&[(7, 1), (8, 3), (8, 5), (20, 6)]);
         assert!(!old.holds(known));
-        (21..2000).for_each(|session| old.pass(session, session));
+        for session in 21..2000 {
+            old.pass(session, session);
+        }
         assert!(!old.holds(known) && old.holds(LogEnd { session: 8, frame: 5 }), "however often");
         assert!(!history(&[(7, 1), (20, 3)]).holds(known), "copied before that run began");
     }
@@ -94,7 +98,9 @@ mod tests {
     #[test]
     fn a_crash_loop_does_not_evict_long_sessions() {
         let mut history = history(&[(7, 1), (8, 100)]);
-        (1000..3000).for_each(|session| history.pass(session, 2 * session));
+        for session in 1000..3000 {
+            history.pass(session, 2 * session);
+        }
         assert!(
             history.holds(LogEnd { session: 7, frame: 99 })
                 && history.holds(LogEnd { session: 8, frame: 1999 })
@@ -105,8 +111,12 @@ mod tests {
     #[test]
     fn the_newest_sessions_are_remembered_however_short_they_are() {
         let mut history = History::default();
-        (1..1000).for_each(|session| history.pass(session, 100 * session));
-        (1000..1100).for_each(|session| history.pass(session, 100_000 + session));
+        for session in 1..1000 {
+            history.pass(session, 100 * session);
+        }
+        for session in 1000..1100 {
+            history.pass(session, 100_000 + session);
+        }
         assert!((1000..1100).all(|session| history.holds(LogEnd { session, frame: 100_000 + session })));
     }
 }

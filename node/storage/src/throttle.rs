@@ -144,7 +144,9 @@ mod tests {
 
     fn measured() -> Throttle {
         let mut throttle = Throttle::default();
-        (0..1000).for_each(|_| throttle.measure(1 << 18, FLUSH_NS_PER_BYTE << 18, BUDGET));
+        for _ in 0..1000 {
+            throttle.measure(1 << 18, FLUSH_NS_PER_BYTE << 18, BUDGET);
+        }
         throttle
     }
 
@@ -214,7 +216,9 @@ mod tests {
     #[test]
     fn the_gate_opens_in_time_after_a_huge_batch() {
         let mut throttle = measured();
-        (0..1000).for_each(|_| throttle.charge(0, 1 << 20, STEADY));
+        for _ in 0..1000 {
+            throttle.charge(0, 1 << 20, STEADY);
+        }
         let opens_ns = throttle.closed_until_ns(0).unwrap();
         throttle.charge(opens_ns, 1 << 20, STEADY);
         assert!(throttle.closed_until_ns(opens_ns).unwrap() <= opens_ns + CLOSED_NS_MAX);

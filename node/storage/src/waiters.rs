@@ -155,7 +155,9 @@ mod tests {
                 checks: Rc::default(),
                 resumed: Rc::default(),
             };
-            (0..count).for_each(|index| fixture.add_waiter(index));
+            for index in 0..count {
+                fixture.add_waiter(index);
+            }
             fixture
         }
 

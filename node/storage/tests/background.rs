@@ -121,7 +121,9 @@ async fn put_steadily(engine: TestEngine, runtime: TestRuntime, delay: Duration,
         let slot = engine.end(P1).slot.next();
         let began_ns = runtime.now_ns();
         image.truncate(8);
-        (1..ITEM_BYTES / 8).for_each(|_| image.extend(runtime.random().to_le_bytes()));
+        for _ in 1..ITEM_BYTES / 8 {
+            image.extend(runtime.random().to_le_bytes());
+        }
         let is_congested = engine.shortage(P1, RoomNeeded::Heavy(ITEM_BYTES as u64)).is_some();
         if !is_congested {
             let entry = Entry { chosen: slot, ..put(slot.0, &format!("{:05}", slot.0 % 48), &image) };

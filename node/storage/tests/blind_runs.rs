@@ -65,7 +65,9 @@ fn a_table_of_a_few_memtables_takes_few_operations() {
         let pages = table.shard.engine.pages().clone();
         let operations = || pages.cache_counts().device_reads + pages.write_counts().writes;
         let before = operations();
-        (0..6).for_each(|_| table.overwrite(flushed, ITEMS));
+        for _ in 0..6 {
+            table.overwrite(flushed, ITEMS);
+        }
         let per_put = (operations() - before) as f64 / (6 * flushed) as f64;
         assert!(per_put <= 0.15, "{per_put} operations per put in flushes of {flushed}");
         assert_eq!(pages.write_counts().runs > 0, has_runs);

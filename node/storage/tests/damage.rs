@@ -25,7 +25,9 @@ fn append(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, slot: u
 /// The disk of a closed engine, with a tree.
 fn flushed() -> MemoryDisk {
     let (runtime, disk, engine) = started_with(config());
-    (1..=ITEMS).for_each(|slot| append(&runtime, &disk, &engine, slot, 1));
+    for slot in 1..=ITEMS {
+        append(&runtime, &disk, &engine, slot, 1);
+    }
     engine.apply_to(P1, Slot(ITEMS));
     flush_and_commit(&runtime, &disk, &engine, P1, &[]);
     runtime.block_on(&disk, engine.close()).unwrap();
@@ -91,7 +93,9 @@ fn installing_a_snapshot_repairs_a_partition_and_its_log_continues() {
         // The snapshot is at the locally applied slot; the log has more.
         let base = engine.position(P1, Slot(ITEMS)).unwrap();
         let end = ITEMS + written_meanwhile;
-        (ITEMS + 1..=end).for_each(|slot| append(&runtime, &disk, &engine, slot, 2));
+        for slot in ITEMS + 1..=end {
+            append(&runtime, &disk, &engine, slot, 2);
+        }
         let copy: BTreeMap<String, u8> = (0..ITEMS).map(|number| (key(number), 1)).collect();
         let mut copied = copy.iter().map(|(key, value)| (Rc::from(key.as_bytes()), Rc::from([*value; 300])));
         let prepared = runtime.block_on(&disk, async {
@@ -162,7 +166,9 @@ fn reads_that_the_kernel_refuses_are_no_damage_and_leave_no_gap() {
     let disk = flushed();
     let (engine, _) = open(&runtime, &disk, config()).unwrap();
     let first_frame = engine.wal().next_frame();
-    (ITEMS + 1..=ITEMS + 5).for_each(|slot| append(&runtime, &disk, &engine, slot, 2));
+    for slot in ITEMS + 1..=ITEMS + 5 {
+        append(&runtime, &disk, &engine, slot, 2);
+    }
     engine.apply_to(P1, Slot(ITEMS + 5));
     disk.set_faults(Faults {
         read_error_ppm: CERTAIN_PPM,

@@ -13,7 +13,9 @@ const MIB: u64 = 1 << 20;
 /// A base of about 1 MiB, and as many small flushes on top.
 fn table(flushes: usize) -> Table {
     let mut table = Table::loaded(ITEMS, (200, 200), hashed_key);
-    (0..flushes).for_each(|_| table.overwrite(150, ITEMS));
+    for _ in 0..flushes {
+        table.overwrite(150, ITEMS);
+    }
     table
 }
 
@@ -54,7 +56,9 @@ fn corrupt_pages_within_one_read_are_reported_each_by_its_block() {
     let is_leaf = |block: &usize| LeafView::open(&content[block * BLOCK_BYTES..][..2 * BLOCK_BYTES]).is_ok();
     let leaves = (0..content.len() / BLOCK_BYTES - 1).filter(is_leaf);
     let corrupt: BTreeSet<u64> = leaves.step_by(3).map(|block| block as u64).collect();
-    corrupt.iter().for_each(|block| shard.disk.rot(FileId::Pages, block * BLOCK_BYTES as u64 + 77, 3));
+    for block in &corrupt {
+        shard.disk.rot(FileId::Pages, block * BLOCK_BYTES as u64 + 77, 3);
+    }
     let mut reported = Vec::new();
     let report = |fault: &ScrubFault| match fault {
         ScrubFault::Page { partition: P1, block, .. } => reported.push(*block),
@@ -115,7 +119,9 @@ fn the_counters_add_up_to_the_bytes_of_the_drive() {
     // Work that is counted when it is admitted has reached the drive after this.
     let settle = |shard: &Shard| shard.run(shard.runtime.sleep(Duration::from_millis(1500)));
 
-    (0..20).for_each(|_| table.overwrite(300, ITEMS));
+    for _ in 0..20 {
+        table.overwrite(300, ITEMS);
+    }
     table.write(ITEMS..2 * ITEMS, false);
     settle(&table.shard);
     check("writes", "fold");

@@ -38,7 +38,9 @@ impl Node {
         let drive = MemoryDrive::new(&runtime, profile);
         let queue = Arc::new(DriveQueue::new(profile.queue_depth as u32, BURST_BYTES));
         let mut image = evenkeel_model::item::outline(item_bytes as u32).to_vec();
-        (1..item_bytes / 8).for_each(|_| image.extend(runtime.random().to_le_bytes()));
+        for _ in 1..item_bytes / 8 {
+            image.extend(runtime.random().to_le_bytes());
+        }
         let image: Rc<[u8]> = Rc::from(image);
         let open = |_| {
             let disk = MemoryDisk::automatic();
@@ -53,14 +55,18 @@ impl Node {
         };
         let engines: Vec<ShardEngine> = (0..SHARD_COUNT).map(open).collect();
         let budget = Arc::new(DriveBudget::default());
-        engines.iter().for_each(|engine| engine.background().share(Arc::clone(&budget), 0));
+        for engine in &engines {
+            engine.background().share(Arc::clone(&budget), 0);
+        }
         drive.take_counts();
         Node { runtime, drive, engines, image }
     }
 
     /// Starts a task on every shard.
     fn spawn<F: Future<Output = ()> + 'static>(&self, task: impl Fn(ShardEngine) -> F) {
-        self.engines.iter().for_each(|engine| self.runtime.spawn(task(engine.clone())));
+        for engine in &self.engines {
+            self.runtime.spawn(task(engine.clone()));
+        }
     }
 
     /// Returns the nanoseconds until `is_done`.

@@ -90,7 +90,9 @@ fn a_second_write_beside_a_batched_frame_needs_a_minimum_size() {
     let (runtime, disk, engine) = started_with(config);
     disk.set_automatic(false);
     let done = Rc::new(Cell::new(0));
-    (1..=2).for_each(|slot| append_counted(&runtime, &engine, slot, 100, &done));
+    for slot in 1..=2 {
+        append_counted(&runtime, &engine, slot, 100, &done);
+    }
     for slot in 3..=5 {
         runtime.run_ready();
         assert_eq!(disk.in_flight().len(), 1, "the others gather");

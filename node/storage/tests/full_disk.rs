@@ -287,7 +287,9 @@ fn deletes_of_large_encrypted_items_free_a_full_disk() {
 #[test]
 fn overwrites_do_not_fragment_the_page_file() {
     let mut table = Table::new(Limit::None, ITEM_BYTES);
-    (0..5000).for_each(|number| table.put(number).unwrap());
+    for number in 0..5000 {
+        table.put(number).unwrap();
+    }
     let mut used = 0;
     let mut count = 0;
     for _ in 0..2 {

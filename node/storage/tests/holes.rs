@@ -82,11 +82,15 @@ fn returned_space_is_reused_and_a_full_disk_only_delays_that() {
     remove(&shard, P1);
     shard.pass(1);
     let shard = shard.restarted();
-    (0..150).for_each(|key| shard.put(P1, key, 7000));
+    for key in 0..150 {
+        shard.put(P1, key, 7000);
+    }
     shard.disk.set_full(true);
     assert!(shard.run(shard.engine.trees().checkpoint(P1, b"")).is_err() && shard.engine.is_disk_full());
     shard.pass(1);
-    (0..30).for_each(|_| shard.commit());
+    for _ in 0..30 {
+        shard.commit();
+    }
     shard.disk.set_full(false);
     shard.fill(P1, 0);
     assert_eq!((shard.restarted().items(P1).len(), shard.engine.pages().write_counts().growths), (150, 0));

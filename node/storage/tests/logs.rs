@@ -32,7 +32,9 @@ fn slots(found: &RecoveredPartition) -> Vec<u64> {
 #[test]
 fn entries_wait_until_they_are_applied_and_leave_no_content() {
     let (runtime, disk, engine) = started(config(), MemberKind::Log);
-    (1..=5).for_each(|slot| accept(&engine, slot, 100));
+    for slot in 1..=5 {
+        accept(&engine, slot, 100);
+    }
     assert!(engine.statistics().memtable_bytes > 5 * 100, "they take memory");
     assert_eq!(
         engine.log_replica_bytes(P1).0,
@@ -70,7 +72,9 @@ fn logs_that_begin_at_the_same_time_share_a_frame() {
     runtime.pass(&disk, Duration::from_millis(50));
     let before = engine.statistics().frames;
     let base = Position { slot: Slot(9), checksum: 99 };
-    others.iter().for_each(|&id| drop(engine.begin(id, base, Timestamp(7), b"state").unwrap()));
+    for &id in &others {
+        drop(engine.begin(id, base, Timestamp(7), b"state").unwrap());
+    }
     runtime.pass(&disk, Duration::from_millis(50));
     let frames = engine.statistics().frames - before;
     assert!(frames <= 3, "{frames} frames, with empty ones that cover others");
@@ -93,7 +97,9 @@ fn the_wal_is_recycled_despite_pending_entries() {
     config.wal.wal_bytes_max = 16 * config.wal.segment_bytes;
     let (runtime, disk, engine) = started(config.clone(), MemberKind::Log);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"busy")).unwrap();
-    (1..=3).for_each(|slot| accept(&engine, slot, 3000));
+    for slot in 1..=3 {
+        accept(&engine, slot, 3000);
+    }
     let end = engine.end(P1);
     for slot in 1..=200 {
         drop(engine.append_next(P2, put(slot, "filler", &[7; 4096])).unwrap());

@@ -59,7 +59,9 @@ impl Table {
                     return Operation::Delete { key };
                 }
                 image.truncate(8);
-                (0..24).for_each(|_| image.extend(random.bits().to_le_bytes()));
+                for _ in 0..24 {
+                    image.extend(random.bits().to_le_bytes());
+                }
                 let image = Rc::<[u8]>::from(image);
                 current.insert(key.clone(), image.clone());
                 Operation::Put { key, image }

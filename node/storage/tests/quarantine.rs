@@ -57,7 +57,9 @@ impl Shard {
     }
 
     fn flush(&self, ids: &[PartitionId]) {
-        ids.iter().for_each(|&id| self.run(self.engine.trees().checkpoint(id, b"state")).unwrap());
+        for &id in ids {
+            self.run(self.engine.trees().checkpoint(id, b"state")).unwrap();
+        }
         self.run(self.engine.committer().commit_checkpoint()).unwrap();
     }
 
@@ -73,7 +75,9 @@ impl Shard {
             opened => opened.unwrap(),
         };
         let chosen = recovery.partitions.iter().filter(|found| quarantined.contains(&found.id));
-        chosen.for_each(|found| engine.quarantine(found));
+        for found in chosen {
+            engine.quarantine(found);
+        }
         let due = engine.finish_recovery(&recovery);
         Shard { runtime, disk, engine, recovery, due }
     }

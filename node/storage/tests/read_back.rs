@@ -178,7 +178,9 @@ fn flushed_entries_are_read_back_after_a_restart() {
         // An unflushed partition keeps the segments.
         known.engine.append_next(P2, put(1, "other", b"v")).map(drop).unwrap();
         for slot in ITEMS + 1..=ITEMS + 30 {
-            (0..=known.random.below(2)).for_each(|_| known.append(slot, 1000));
+            for _ in 0..=known.random.below(2) {
+                known.append(slot, 1000);
+            }
             known.apply(slot);
         }
         known.runtime.block_on(&known.disk, known.engine.trees().checkpoint(P1, b"state")).unwrap();

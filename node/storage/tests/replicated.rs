@@ -270,12 +270,18 @@ fn cached_entries_are_evicted_for_memtables_oldest_first() {
         runtime.run_ready();
     };
     let first = |id| (1..).find(|&slot| engine.entry(id, Slot(slot)).is_some()).unwrap();
-    (1..=10).for_each(|slot| write(P1, slot, "k"));
+    for slot in 1..=10 {
+        write(P1, slot, "k");
+    }
     assert_eq!(first(P1), 1, "there is room for all");
-    (1..=100).for_each(|slot| write(P2, slot, "k"));
+    for slot in 1..=100 {
+        write(P2, slot, "k");
+    }
     assert!(engine.entry(P1, Slot(10)).is_none(), "they are older than all that is kept");
     let before = first(P2);
-    (101..=130).for_each(|slot| write(P2, slot, &format!("k{slot}")));
+    for slot in 101..=130 {
+        write(P2, slot, &format!("k{slot}"));
+    }
     assert!(130 - first(P2) < (100 - before) / 2, "memtables have taken their memory");
     assert_eq!(engine.charge_state_bytes(P1, max), max / 4, "more than all may together: its share");
     assert!(engine.statistics().memtable_bytes_max < max);

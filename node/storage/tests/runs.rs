@@ -52,7 +52,9 @@ fn a_queue_gets_no_runs() {
 #[test]
 fn reads_that_skip_the_tombstones_of_runs_have_them_folded() {
     let mut table = Table::loaded(20_000, (200, 200), sorted_key);
-    (0..5).for_each(|first| table.write((first..2000).step_by(5), true));
+    for first in 0..5 {
+        table.write((first..2000).step_by(5), true);
+    }
     let engine = table.shard.engine.clone();
     let head = || table.leaves_read(engine.reader().range(P1, first_item(Vec::new(), None)));
     assert!(head() > 50);
@@ -78,7 +80,9 @@ fn compressed_leaves_are_full_and_stay_so() {
                 "{image_bytes:?}: {}",
                 table.stored_bytes() / items
             );
-            (0..8).for_each(|_| table.overwrite(items / 20, items));
+            for _ in 0..8 {
+                table.overwrite(items / 20, items);
+            }
             assert!(
                 table.stored_bytes() <= items * stored_max * 5 / 4,
                 "{image_bytes:?}: {}",
@@ -93,7 +97,9 @@ fn compressed_leaves_are_full_and_stay_so() {
 #[test]
 fn a_slow_scrub_reaches_every_page_of_every_run() {
     let mut table = Table::loaded(2000, (200, 200), hashed_key);
-    (0..5).for_each(|_| table.overwrite(60, 2000));
+    for _ in 0..5 {
+        table.overwrite(60, 2000);
+    }
     let Shard { engine, runtime, .. } = &table.shard;
     let scrub = |bytes_per_second| {
         let before = engine.scrubber().scrub_counts().pages;
@@ -127,7 +133,9 @@ fn a_repeated_get_searches_no_run_and_sees_the_next_flush() {
 #[test]
 fn a_stopped_shard_is_read_with_its_runs() {
     let mut table = Table::loaded(2000, (200, 200), hashed_key);
-    (0..3).for_each(|_| table.overwrite(60, 2000));
+    for _ in 0..3 {
+        table.overwrite(60, 2000);
+    }
     table.write(0..60, true);
     assert_eq!(table.runs(), 4);
     let all = RangeQuery { items_max: usize::MAX, ..first_item(Vec::new(), None) };
@@ -151,7 +159,9 @@ fn a_stopped_shard_is_read_with_its_runs() {
 /// A table with six runs, which is large enough for its shard to look for folds.
 fn table_with_runs() -> Table {
     let mut table = Table::loaded(18_000, (1000, 1000), sorted_key);
-    (0..6).for_each(|_| table.overwrite(100, 18_000));
+    for _ in 0..6 {
+        table.overwrite(100, 18_000);
+    }
     assert_eq!(table.runs(), 6);
     table
 }

@@ -60,15 +60,23 @@ impl World {
         let mut world = World { disk, runtime, engine, written: BTreeMap::new() };
         for id in [BUSY, CHECKPOINTED, IDLE] {
             world.create(id);
-            (0..4).for_each(|_| world.append(id));
+            for _ in 0..4 {
+                world.append(id);
+            }
         }
         world.commit_checkpoint(CHECKPOINTED);
-        (0..12).for_each(|_| world.append(BUSY));
+        for _ in 0..12 {
+            world.append(BUSY);
+        }
         // An idle WAL covers its last frame with an empty one.
         world.runtime.pass(&world.disk, Duration::from_millis(12));
         world.create(LATE);
-        (0..3).for_each(|_| world.append(LATE));
-        (0..2).for_each(|_| world.append(BUSY));
+        for _ in 0..3 {
+            world.append(LATE);
+        }
+        for _ in 0..2 {
+            world.append(BUSY);
+        }
         world.runtime.block_on(&world.disk, world.engine.close()).unwrap();
         world
     }

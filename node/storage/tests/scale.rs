@@ -45,7 +45,9 @@ fn a_checkpoint_writes_what_has_changed() {
 #[test]
 fn the_choice_of_flushes_yields_among_many_partitions() {
     let shard = Shard::new(retaining(4));
-    (1..=600).for_each(|id| shard.put(PartitionId(id), 0, 10));
+    for id in 1..=600 {
+        shard.put(PartitionId(id), 0, 10);
+    }
     assert!(!is_due(&shard.engine), "one poll is not enough");
     assert!(shard.run(shard.engine.schedule().checkpoints_due()).unwrap().len() > 400);
 }
@@ -79,7 +81,9 @@ fn a_start_reads_little_of_a_retained_wal_despite_overwrites_and_a_quiet_partiti
 fn the_padding_of_lone_puts_forces_no_flush() {
     let shard = Shard::new(EngineConfig { memtable_bytes_max: 16 << 20, ..retaining(24) });
     shard.start_flushing();
-    (0..2500).for_each(|key| shard.put(P1, key, 200));
+    for key in 0..2500 {
+        shard.put(P1, key, 200);
+    }
     assert!(shard.engine.statistics().frame_bytes > 4 * SEGMENT_BYTES);
     assert_eq!(shard.engine.flush_counts().flushes, 0);
 }
@@ -92,7 +96,9 @@ fn a_short_start_notices_the_loss_of_a_segments_first_frame_or_all_of_it() {
         if !is_committed {
             shard.engine.stop_checkpoints();
         }
-        (0..16).for_each(|key| shard.put(P1, key, 150_000));
+        for key in 0..16 {
+            shard.put(P1, key, 150_000);
+        }
         assert!(is_loss_noticed(&shard, if is_committed { SEGMENT_BYTES as usize } else { 150_000 }, 0));
     }
 }
@@ -113,7 +119,9 @@ fn a_short_start_notices_a_large_loss_before_the_segments_checkpoint() {
     let shard = Shard::new(retaining(16));
     shard.fill(P1, 2);
     shard.engine.stop_checkpoints();
-    (0..22).for_each(|key| shard.put(P1, key, 150_000));
+    for key in 0..22 {
+        shard.put(P1, key, 150_000);
+    }
     assert!(is_loss_noticed(&shard, 1 << 20, 0) && is_loss_noticed(&shard, 1 << 20, 0xFF));
 }
 
@@ -122,7 +130,9 @@ fn a_short_start_notices_a_large_loss_in_the_first_segment_of_a_run() {
     let shard = Shard::new(retaining(16));
     shard.fill(P1, 2);
     let shard = shard.restarted();
-    (0..9).for_each(|key| shard.put(P1, key, 150_000));
+    for key in 0..9 {
+        shard.put(P1, key, 150_000);
+    }
     assert!(is_loss_noticed(&shard, 1 << 20, 0));
 }
 
@@ -145,8 +155,12 @@ fn entries_that_stay_pending_do_not_fill_a_small_wal() {
 #[test]
 fn a_bookmark_is_renewed_when_its_segment_is_released() {
     let shard = Shard::new(retaining(4));
-    (0..20).for_each(|key| shard.put(P1, key, 150_000));
-    (0..10).for_each(|key| shard.put(P2, key, 150_000));
+    for key in 0..20 {
+        shard.put(P1, key, 150_000);
+    }
+    for key in 0..10 {
+        shard.put(P2, key, 150_000);
+    }
     shard.fill(P1, 2);
     shard.pass(1);
     assert!(is_due(&shard.engine));
@@ -157,7 +171,9 @@ fn a_bookmark_is_renewed_when_its_segment_is_released() {
 #[test]
 fn a_corrupt_segment_is_not_retained() {
     let shard = Shard::new(retaining(16));
-    (0..16).for_each(|key| shard.put(P1, key, 150_000));
+    for key in 0..16 {
+        shard.put(P1, key, 150_000);
+    }
     shard.fill(P1, 2);
     shard.disk.rot(FileId::Segment(0), 50_000, 0);
     for expected in [1, 0] {
@@ -175,7 +191,9 @@ fn a_snapshot_holds_only_the_pages_of_its_partition() {
         let pinned = shard.engine.reader().pin(P1).unwrap();
         let before = shard.run(pinned.items_from(b"", usize::MAX)).unwrap();
         shard.fill(P1, 20);
-        (0..rewrites).for_each(|_| shard.fill(P2, 20));
+        for _ in 0..rewrites {
+            shard.fill(P2, 20);
+        }
         shard.commit();
         assert!((20..40).contains(&shard.engine.pages().used().pinned_blocks));
         assert!(shard.run(pinned.items_from(b"", usize::MAX)).unwrap() == before);
@@ -193,7 +211,9 @@ fn a_snapshot_holds_its_pages_after_children_have_inherited_them() {
         shard.run(shard.engine.split(P1, b"00090", children).unwrap()).unwrap();
         let parent = shard.engine.trees().pending_tree_splits()[0].parent;
         shard.run(shard.engine.trees().split_tree(parent, &[[].into(), [].into()])).unwrap();
-        (0..3).for_each(|_| shard.fill(P2, 180));
+        for _ in 0..3 {
+            shard.fill(P2, 180);
+        }
         assert_eq!(shard.run(pinned.items_from(b"", usize::MAX)).is_ok(), mutants.is_empty());
     }
 }
@@ -228,7 +248,9 @@ fn a_scrub_round_completes_across_stops_and_crashes() {
 #[test]
 fn the_scrub_replaces_a_corrupt_manifest() {
     let shard = Shard::new(config());
-    (0..3).for_each(|_| shard.fill(P1, 2));
+    for _ in 0..3 {
+        shard.fill(P1, 2);
+    }
     let full =
         shard.disk.content(FileId::Pages).chunks(4096).position(|block| block.starts_with(b"TCKE\x06"));
     shard.disk.rot(FileId::Pages, full.unwrap() as u64 * 4096 + 50, 0);

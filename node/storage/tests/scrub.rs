@@ -285,7 +285,9 @@ fn a_partition_with_corrupt_pages_is_dropped_and_blocks_no_flush() {
     };
     let inner: Vec<u64> = (0..blocks as u64).filter(inner).collect();
     assert!(!inner.is_empty() && leaves.len() > 5);
-    inner.iter().for_each(|&block| world.rot(FileId::Pages, block));
+    for &block in &inner {
+        world.rot(FileId::Pages, block);
+    }
     let world = world.reopened();
     world.run(world.engine.drop_partition(P1, G1)).unwrap();
     world.run(world.engine.trees().checkpoint(P2, &[])).unwrap();

@@ -375,14 +375,18 @@ fn run(seed: u64, faults: Faults, crashes: u64, rules: Rules) -> (Tally, FaultCo
             world.runtime.run_ready();
             assert!(world.runtime.step(&disk));
         };
-        (0..random.below(1000)).for_each(|_| step());
+        for _ in 0..random.below(1000) {
+            step();
+        }
         // Half of the crashes hit a superblock that is being written.
         if random.once_in(2) {
             let in_time = (0..1000).find(|_| {
                 step();
                 world.mutant.is_at_superblock()
             });
-            (0..in_time.map_or(0, |_| random.below(6))).for_each(|_| step());
+            for _ in 0..in_time.map_or(0, |_| random.below(6)) {
+                step();
+            }
         }
         let next =
             if random.once_in(4) { disk.kill_process(|_, _, _| random.once_in(2)) } else { disk.power_off() };

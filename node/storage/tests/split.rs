@@ -633,9 +633,13 @@ fn the_middle_bisects_the_bytes_wherever_they_are() {
     assert!(bytes > 0);
     assert_eq!(world.run(world.engine.reader().range_bytes(P1, &lower, &upper)), Ok(bytes));
     world.split(P1, 300, [LEFT, RIGHT]);
-    [LEFT, RIGHT].into_iter().for_each(|id| check_middle(&world, id));
+    for id in [LEFT, RIGHT] {
+        check_middle(&world, id);
+    }
     world.split_all().unwrap();
-    [LEFT, RIGHT].into_iter().for_each(|id| check_middle(&world, id));
+    for id in [LEFT, RIGHT] {
+        check_middle(&world, id);
+    }
 }
 
 #[test]

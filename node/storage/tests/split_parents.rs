@@ -35,7 +35,9 @@ impl Shard {
     fn open(disk: MemoryDisk, starts: u64) -> Result<Shard, OpenError> {
         let runtime = TestRuntime::new(starts);
         let (engine, recovery) = open(&runtime, &disk, config())?;
-        recovery.partitions.iter().for_each(|found| engine.apply_to(found.id, found.last_slot));
+        for found in &recovery.partitions {
+            engine.apply_to(found.id, found.last_slot);
+        }
         Ok(Shard { disk, runtime, engine, starts })
     }
 

@@ -20,7 +20,9 @@ fn accept(engine: &TestEngine, slot: u64, ballot: Ballot, image: &[u8]) {
 fn left() -> (TestRuntime, MemoryDisk, TestEngine) {
     let (runtime, disk, engine) = empty_engine(config());
     runtime.block_on(&disk, engine.create_partition(P1, G1, b"former")).unwrap();
-    (1..=4).for_each(|slot| accept(&engine, slot, PRESENT, b"v"));
+    for slot in 1..=4 {
+        accept(&engine, slot, PRESENT, b"v");
+    }
     drop(engine.promise(P1, FORMER).unwrap());
     engine.apply_to(P1, Slot(3));
     (runtime, disk, engine)

@@ -245,7 +245,9 @@ fn the_log_is_read_back_as_it_was_written() {
     for seed in seeds(30) {
         println!("seed={seed}");
         let mut known = KnownLog::new(seed);
-        (0..400).for_each(|_| known.step());
+        for _ in 0..400 {
+            known.step();
+        }
         known.crash();
         assert!(known.written.len() > 100, "{}", known.written.len());
         known.runtime.stop();

@@ -57,7 +57,9 @@ fn sum_of(one: &[f64], other: &[f64], term: impl Fn(f64, f64) -> f64) -> f64 {
 pub(crate) fn normalise(vector: &mut [f64]) -> f64 {
     let length = dot(vector, vector).sqrt();
     let scale = if length > 0.0 { length.recip() } else { 0.0 };
-    vector.iter_mut().for_each(|x| *x *= scale);
+    for x in vector.iter_mut() {
+        *x *= scale;
+    }
     length
 }
 

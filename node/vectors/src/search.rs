@@ -182,7 +182,9 @@ impl Search {
         dispatch!(Level::new(), simd => self.estimator.scan(simd, block, limit, &mut found));
         if ranks.len() < block.row_count() {
             let mut is_wanted = vec![false; block.corrections.len() * LANES];
-            block.order[ranks].iter().for_each(|slot| is_wanted[usize::from(*slot)] = true);
+            for slot in &block.order[ranks] {
+                is_wanted[usize::from(*slot)] = true;
+            }
             found.retain(|(slot, _)| is_wanted[usize::from(*slot)]);
         }
         found

@@ -30,10 +30,9 @@ fn blocks(metric: Metric, rows: &[Vec<f32>]) -> Vec<Rc<Block>> {
 /// Returns the hits, and the number of rows read.
 fn run(mut search: Search, blocks: &[Rc<Block>], rows: &[Vec<f32>]) -> (Vec<Hit>, usize) {
     for block in blocks {
-        search
-            .scan(block, 0..block.row_count())
-            .into_iter()
-            .for_each(|found| search.propose(block, found, true));
+        for found in search.scan(block, 0..block.row_count()) {
+            search.propose(block, found, true);
+        }
     }
     let mut reads = 0;
     while let Some(key) = search.next_candidate() {

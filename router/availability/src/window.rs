@@ -87,7 +87,9 @@ mod tests {
     #[test]
     fn excess_tables_are_aggregated() {
         let mut window = Window::default();
-        (0..TABLES_MAX + 5).for_each(|number| window.add(Some(&format!("table-{number}")), done(1)));
+        for number in 0..TABLES_MAX + 5 {
+            window.add(Some(&format!("table-{number}")), done(1));
+        }
         window.add(Some("table-0"), done(1));
         assert_eq!((window.tables.len(), window.tables[OTHERS]), (TABLES_MAX + 1, done(5)));
         assert_eq!(window.tables["table-0"], done(2));

@@ -212,7 +212,9 @@ impl RouteCache {
             let leads_there = |route: &Route| route.replicas.targets().iter().any(|own| own.place.node == id);
             let there = self.routes.iter().filter(|(_, route)| leads_there(route));
             let there: Vec<usize> = there.map(|(index, _)| index).collect();
-            there.into_iter().for_each(|index| self.remove(index));
+            for index in there {
+                self.remove(index);
+            }
         }
     }
 

@@ -205,7 +205,9 @@ impl State {
                 self.take(waiter.bytes);
             }
             self.decided.insert(ticket, is_granted.then_some(self.now_us));
-            waiter.waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waiter.waker {
+                waker.wake();
+            }
         }
         if self.waiting.is_empty() {
             self.backlog_us = 0;

@@ -333,7 +333,9 @@ mod tests {
     /// Explores every order and result of the in-flight steps. `past` is the history so far.
     fn walk(mut transaction: Transaction, mut open: Vec<Step>, past: &mut Vec<(Step, StepOutcome)>) -> usize {
         let new = transaction.steps();
-        new.iter().for_each(|step| check(*step, past));
+        for step in &new {
+            check(*step, past);
+        }
         open.extend(new);
         if open.is_empty() {
             check_end(transaction.verdict().expect("nothing is left to do"), past);

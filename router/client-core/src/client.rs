@@ -495,7 +495,9 @@ impl Owner {
     }
 
     fn end(&self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
+        for handle in &self.tasks {
+            handle.abort();
+        }
         self.inner.close();
     }
 }

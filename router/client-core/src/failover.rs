@@ -313,7 +313,9 @@ impl Regions {
     }
 
     fn stop_monitors(&self) {
-        self.monitors.iter().for_each(AbortHandle::abort);
+        for handle in &self.monitors {
+            handle.abort();
+        }
     }
 }
 

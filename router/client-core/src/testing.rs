@@ -127,7 +127,9 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.endpoints.iter().for_each(|endpoint| endpoint.close(0u32.into(), b"the test is over"));
+        for endpoint in &self.endpoints {
+            endpoint.close(0u32.into(), b"the test is over");
+        }
     }
 }
 

@@ -152,7 +152,9 @@ impl DayReader {
     fn count(&mut self, row: &WindowRow) {
         let [applications, canaries] = self.windows.entry(row.began_s).or_default();
         if row.teller.kind == ReporterKind::Canary {
-            row.tables.values().for_each(|became| add(&mut canaries.all, became));
+            for became in row.tables.values() {
+                add(&mut canaries.all, became);
+            }
             canaries.time(row);
             return;
         }

@@ -105,10 +105,14 @@ mod tests {
     fn least_recently_used_entries_are_evicted() {
         let cache = CachedByKey::new(Duration::ZERO);
         let first = cache.entry("0");
-        (1..ARGUMENTS_MAX).for_each(|number| drop(cache.entry(&number.to_string())));
+        for number in 1..ARGUMENTS_MAX {
+            drop(cache.entry(&number.to_string()));
+        }
         assert!(Arc::ptr_eq(&first, &cache.entry("0")));
         let second = cache.entry("2");
-        (0..ARGUMENTS_MAX - 2).for_each(|number| drop(cache.entry(&format!("more-{number}"))));
+        for number in 0..ARGUMENTS_MAX - 2 {
+            drop(cache.entry(&format!("more-{number}")));
+        }
         assert!(Arc::ptr_eq(&first, &cache.entry("0")) && Arc::ptr_eq(&second, &cache.entry("2")));
         cache.entry("another");
         cache.entry("yet another");

@@ -112,7 +112,9 @@ fn grouped<'a, T, K: PartialEq>(
 /// The start of a line about these partitions, such as "partitions 3, 4 of table orders: ". Empty without any.
 fn subject(problems: &Problems, partitions: impl IntoIterator<Item = PartitionId>) -> String {
     let mut tables: SortedMap<Option<&str>, Vec<String>> = SortedMap::new();
-    partitions.into_iter().for_each(|id| tables.entry(problems.table(id)).or_default().push(id.to_string()));
+    for id in partitions {
+        tables.entry(problems.table(id)).or_default().push(id.to_string());
+    }
     let describe = |(table, ids): (Option<&str>, Vec<String>)| {
         let noun = if ids.len() == 1 { "partition" } else { "partitions" };
         format!(

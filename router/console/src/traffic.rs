@@ -54,7 +54,9 @@ impl Traffic {
     fn add(&mut self, Sample { source, span_ms, figures: detail, .. }: Sample<Detail>) {
         let seconds = span_ms as f32 / 1e3;
         let mut count = |subject, rates| self.requests.entry(subject).or_default().add(rates, seconds);
-        detail.tables.into_iter().for_each(|(name, rates)| count(Subject::Table(name), rates));
+        for (name, rates) in detail.tables {
+            count(Subject::Table(name), rates);
+        }
         self.denied += detail.denied * seconds;
         let router = match source {
             Source::Router(router, _) => router,

@@ -71,12 +71,18 @@ fn add_edges<'a>(chain: &'a Chain, behind: &mut Successors<'a>) {
     let mut readers = Vec::new();
     for version in &chain.versions {
         if let Some(next) = version.writer {
-            writer.into_iter().for_each(|before| note(before, next, Dependency::WriteWrite));
-            readers.drain(..).for_each(|reader| note(reader, next, Dependency::ReadWrite));
+            if let Some(before) = writer {
+                note(before, next, Dependency::WriteWrite);
+            }
+            for reader in readers.drain(..) {
+                note(reader, next, Dependency::ReadWrite);
+            }
             writer = Some(next);
         }
         for &reader in &version.readers {
-            writer.into_iter().for_each(|before| note(before, reader, Dependency::WriteRead));
+            if let Some(before) = writer {
+                note(before, reader, Dependency::WriteRead);
+            }
             readers.push(reader);
         }
     }

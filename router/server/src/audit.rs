@@ -116,7 +116,9 @@ impl AuditedRequest<'_> {
             event.add_resource("bucket", bucket);
         }
         for (mut name, value) in parameters {
-            name.get_mut(..1).into_iter().for_each(str::make_ascii_lowercase);
+            if let Some(initial) = name.get_mut(..1) {
+                initial.make_ascii_lowercase();
+            }
             event.add_parameter(&name, value);
         }
         let client = audit::on_behalf(client, event.clone().encode());
@@ -150,7 +152,9 @@ impl AuditedRequest<'_> {
 
     /// Records a failed management request, or the data events of an item request.
     fn record(&self, error: Option<(&'static str, &str)>) {
-        self.target.denials.borrow().iter().for_each(|denial| self.record_denial(denial, b""));
+        for denial in self.target.denials.borrow().iter() {
+            self.record_denial(denial, b"");
+        }
         if let Some(((event, _), (code, message))) = self.progress.management.as_deref().zip(error) {
             let mut event = event.clone();
             event.set_error(Outcome::Failure, code, Some(message));
@@ -181,8 +185,12 @@ impl AuditedRequest<'_> {
                             let mut event = self.event();
                             event.add_resource("table", &table.name);
                             event.add_parameter("tableName", table.name.as_str());
-                            key.into_iter().for_each(|key| event.add_parameter("key", key.clone()));
-                            code.into_iter().for_each(|code| event.set_error(Outcome::Failure, code, None));
+                            if let Some(key) = key {
+                                event.add_parameter("key", key.clone());
+                            }
+                            if let Some(code) = code {
+                                event.set_error(Outcome::Failure, code, None);
+                            }
                             event
                         },
                     );

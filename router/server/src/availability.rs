@@ -268,7 +268,9 @@ impl<'a> InFlight<'a> {
             let observed =
                 counts.as_ref().map_or(&self.consumption.observed.unknown, |counts| &counts.observed);
             observed.count(self.access(), one);
-            took.into_iter().for_each(|took| took.add_to(&mut observed.latency.borrow_mut()));
+            if let Some(took) = took {
+                took.add_to(&mut observed.latency.borrow_mut());
+            }
         };
         let tables = self.subject.tables.borrow();
         let unopened = self.subject.unopened.borrow();

@@ -254,7 +254,9 @@ impl RouterConfig {
         let (mut config, _): (RouterConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
         let base = path.parent().unwrap_or(Path::new(""));
         config.tls.locate(base);
-        config.encryption.iter_mut().for_each(|section| section.locate(base));
+        if let Some(section) = &mut config.encryption {
+            section.locate(base);
+        }
         config.admin.locate(base);
         let https = config.http.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]);
         let issuers = config

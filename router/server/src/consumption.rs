@@ -216,7 +216,9 @@ impl Consumption {
 
     /// Publishes everything except request outcomes.
     pub fn report(&self) {
-        self.all_counts().iter().for_each(|counts| counts.report());
+        for counts in &self.all_counts() {
+            counts.report();
+        }
     }
 
     pub fn take_observed(&self) -> Vec<(Rc<TableCounts>, [Tally; 2])> {
@@ -374,7 +376,9 @@ mod tests {
             worker.of(&idle);
             worker.of(&deleted);
         }
-        (2..TABLES_MAX).for_each(|other| assert!(labelled.take(&format!("table {other}"))));
+        for other in 2..TABLES_MAX {
+            assert!(labelled.take(&format!("table {other}")));
+        }
         client.delete_table("deleted").await.unwrap();
         for worker in &workers {
             assert_eq!(workers[1].of(&late).name, OTHERS);
@@ -434,10 +438,14 @@ mod tests {
                 counts.consume(AccessKind::Read, Units::whole(2));
                 worker.report();
             };
-            workers.iter().for_each(|worker| report(worker, 5));
+            for worker in &workers {
+                report(worker, 5);
+            }
             let count = series.0.borrow().len();
             report(&workers[3], 7);
-            workers.iter().for_each(Consumption::report);
+            for consumption in &workers {
+                consumption.report();
+            }
             assert_eq!(series.0.borrow().len(), count);
             assert_eq!(series.values(), [2 * 19, 7.0_f64.to_bits()]);
         });

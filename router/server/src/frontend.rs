@@ -254,7 +254,9 @@ impl Frontend {
             .access
             .check(&self.client, SERVICE, head, body, request.origin, self.date.second(received))
             .await?;
-        traced.into_iter().for_each(TracedRequest::pass);
+        if let Some(request) = traced {
+            request.pass();
+        }
         if let Some(fault) = self.injector.as_ref().and_then(|injector| injector.draw(operation)) {
             fault.check_request(operation)?;
             subject.injected.set(Some(fault));
@@ -266,7 +268,9 @@ impl Frontend {
             None => costly,
         };
         let running = pin!(async {
-            traced.into_iter().for_each(|traced| traced.trace.note("admitted"));
+            if let Some(traced) = traced {
+                traced.trace.note("admitted");
+            }
             ticket::begin_operation(operation.is_read_only());
             let known = self.scope.get(&self.client);
             let signed = claimed_region(head);

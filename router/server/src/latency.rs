@@ -105,7 +105,9 @@ impl LatencyReporter {
                     HistogramHandle::new(WORKER_DURATION, &self.worker),
                 ]
             });
-            handles.iter().for_each(|handle| handle.publish(snapshot));
+            for handle in handles {
+                handle.publish(snapshot);
+            }
         }
     }
 }

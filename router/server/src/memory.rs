@@ -286,7 +286,9 @@ impl State {
             if self.try_grow(id, total_bytes)
                 && let Some(waiter) = self.remove_waiter(id)
             {
-                waiter.wakers.into_iter().for_each(Waker::wake);
+                for waker in waiter.wakers {
+                    waker.wake();
+                }
             }
         }
     }

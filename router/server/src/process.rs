@@ -133,7 +133,9 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
     let (stop, stopped) = watch::channel(false);
     let health = Arc::<Health>::default();
     let renewals: Vec<Renewal> = [renewal].into_iter().chain(front_renewal).collect();
-    renewals.iter().for_each(|renewal| health.readiness.show(renewal.warning()));
+    for renewal in &renewals {
+        health.readiness.show(renewal.warning());
+    }
     let status = Arc::new(status_of(&config, http_address));
     let users = UserSource::default();
     let guard = config.admin.with_token(admin_access::guard(config.admin.listen, users.clone()))?;
@@ -215,7 +217,9 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
         return Err(StartError::Cluster(reason));
     }
     // The wait for the cluster was no stall.
-    (0..config.http.workers).for_each(|worker| pulse.beat(worker, Instant::now()));
+    for worker in 0..config.http.workers {
+        pulse.beat(worker, Instant::now());
+    }
     handle.status.watch(pulse);
     tracing::info!(%http_address, admin_address = %handle.admin_address, "router ready");
     Ok(handle)
@@ -309,7 +313,9 @@ impl RouterHandle {
         self.trust.describe(|report| report.router = Some(settings));
         self.slots.set_max(self.config.connections_max());
         let routes_max = self.config.cluster.cached_routes;
-        self.clients.iter().for_each(|client| client.cache_routes(routes_max));
+        for client in &self.clients {
+            client.cache_routes(routes_max);
+        }
         changes
     }
 

@@ -103,7 +103,9 @@ impl Response {
         if let Some(content_type) = self.content_type {
             visit("content-type", content_type.as_bytes());
         }
-        self.other_headers.iter().for_each(|(name, value)| visit(name, value));
+        for (name, value) in &self.other_headers {
+            visit(name, value);
+        }
         if self.closes {
             visit("connection", b"close");
         }

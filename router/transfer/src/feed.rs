@@ -217,7 +217,9 @@ impl Feed {
                 return Ok(ControlFlow::Break(()));
             }
         }
-        records.warnings().iter().for_each(|warning| sink.warning(&name, warning));
+        for warning in records.warnings() {
+            sink.warning(&name, warning);
+        }
         if let Some(skipped) = records.skipped()
             && sink.fault(Origin { source: index, line: 1 }, skipped.to_owned()).is_break()
         {

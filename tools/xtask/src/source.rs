@@ -50,10 +50,8 @@ impl Outline {
                         self.functions.push((name.to_string(), line(&tokens[at])..=body.span().end().line));
                     }
                 }
-                [Ident(word), rest @ ..] if word == "let" => {
-                    if binds_tuple_literal(rest) {
-                        self.tuple_bindings.push(line(&tokens[at]));
-                    }
+                [Ident(word), rest @ ..] if word == "let" && binds_tuple_literal(rest) => {
+                    self.tuple_bindings.push(line(&tokens[at]));
                 }
                 [Ident(name), bang, Group(arguments), ..] if is(bang, '!') => {
                     if name == "dbg" {

@@ -217,7 +217,9 @@ impl<R: Runtime> Collector<R> {
     /// Handles a gap in the WAL: later records do not continue the current runs.
     pub fn note_gap(&mut self) {
         let ids: Vec<PartitionId> = self.open.keys().copied().collect();
-        ids.into_iter().for_each(|id| self.close(id));
+        for id in ids {
+            self.close(id);
+        }
     }
 
     /// Advances runs with unchosen tails from the applied position. Busy partitions advance through their next records.
@@ -297,7 +299,9 @@ impl<R: Runtime> Collector<R> {
     /// Makes a partition's run due as early as allowed.
     pub fn expedite(&mut self, id: PartitionId) {
         let log_run = self.open.get_mut(&id).filter(|log_run| log_run.due_ns < u64::MAX);
-        log_run.into_iter().for_each(|log_run| log_run.due_ns = 0);
+        if let Some(log_run) = log_run {
+            log_run.due_ns = 0;
+        }
     }
 
     pub fn record_bytes(&self) -> usize {

@@ -324,7 +324,9 @@ impl LogRun {
     pub fn forget(&mut self) {
         if std::mem::take(&mut self.records).bytes() > 0 {
             self.chosen_bytes = 0;
-            self.tail.iter_mut().for_each(|waiting| waiting.bytes = 0);
+            for waiting in &mut self.tail {
+                waiting.bytes = 0;
+            }
         }
         self.kept_after = self.tail.back().map_or(self.upto(), |last| last.at.slot);
     }

@@ -92,8 +92,12 @@ impl RestorableTimes {
             if progress.members_version.replace(version) != Some(version) && has_new_member(&partition) {
                 progress.handover = Some(partition.applied());
             }
-            closed.into_iter().for_each(|(slot, time)| progress.add(slot, time));
-            archived.into_iter().for_each(|archived| progress.confirm(archived));
+            if let Some((slot, time)) = closed {
+                progress.add(slot, time);
+            }
+            if let Some(archived) = archived {
+                progress.confirm(archived);
+            }
             let is_urgent = archived.is_none() || urgent_tables.binary_search(&row.table).is_ok();
             let newest = progress.pending.last().filter(|_| is_urgent).map(|&(slot, _)| slot);
             let slot = newest.max(progress.handover)?;
@@ -112,7 +116,9 @@ impl RestorableTimes {
         let mut handovers = Vec::new();
         let counts_handovers = !context.runtime.mutant_enabled(mutants::HANDOVER_IGNORED);
         for (&id, progress) in self.0.borrow_mut().iter_mut() {
-            log.known(id).into_iter().for_each(|known| progress.confirm(known.slot));
+            if let Some(known) = log.known(id) {
+                progress.confirm(known.slot);
+            }
             times.extend(progress.confirmed.map(|time| (id, time.0 / 1_000_000)));
             handovers.extend((progress.handover.is_some() && counts_handovers).then_some(id));
         }

@@ -369,8 +369,10 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
 
     async fn settle_one(&self, log_run: &mut LogRun) -> Result<UploadDecision, RebuildError> {
         // The archive's end is read once more after that result, because the last holder may have just uploaded.
-        if log_run.summary().open_hole().is_some_and(|hole| self.unheld.borrow().contains(&hole)) {
-            log_run.hole.iter_mut().for_each(|hole| hole.is_unheld = true);
+        if log_run.summary().open_hole().is_some_and(|hole| self.unheld.borrow().contains(&hole))
+            && let Some(hole) = &mut log_run.hole
+        {
+            hole.is_unheld = true;
         }
         let id = log_run.partition;
         log_run.table = log_run.table.or_else(|| self.context.info(id, log_run.generation).table);

@@ -94,7 +94,9 @@ impl Fixture {
 
     async fn snapshot(&self, store: &Handle) {
         let mut builder = PartBuilder::new(FOLDER, Generation(1), self.end.slot, 7);
-        (1..=self.end.slot.0).for_each(|slot| assert!(!builder.push(&item_key(slot), SECRET.as_bytes())));
+        for slot in 1..=self.end.slot.0 {
+            assert!(!builder.push(&item_key(slot), SECRET.as_bytes()));
+        }
         let (part, (name, manifest)) = builder.finish(self.end, Timestamp(self.end.slot.0), false);
         let (part_name, part) = part.unwrap();
         store.put(&part_name.in_folder(FOLDER), part).await.unwrap();

@@ -147,7 +147,9 @@ impl LocalBuckets {
     /// the others follow once they have accumulated more usage.
     pub fn ask(&mut self, now_us: u64) -> TakeShares {
         self.tables.retain(|_, table_buckets| now_us.saturating_sub(table_buckets.used_us) < EVICT_AFTER_US);
-        self.tables.values_mut().for_each(|table_buckets| table_buckets.expire_burst(now_us));
+        for table_buckets in self.tables.values_mut() {
+            table_buckets.expire_burst(now_us);
+        }
         let mut tables: Vec<(&TableId, &mut TableBuckets)> = self.tables.iter_mut().collect();
         if tables.len() > TABLES_PER_REQUEST_MAX {
             tables.select_nth_unstable_by_key(TABLES_PER_REQUEST_MAX, |(_, table_buckets)| {

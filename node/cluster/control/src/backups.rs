@@ -102,7 +102,9 @@ impl BackupController<'_> {
             }
         }
         // The next status must not name this table. Forgetting the survey would interrupt the alarm for the others.
-        self.recoveries.missing_archives.borrow_mut().iter_mut().for_each(|known| known.polled_ns = None);
+        if let Some(known) = self.recoveries.missing_archives.borrow_mut().as_mut() {
+            known.polled_ns = None;
+        }
         self.catalogue.record_outcome(Vec::new()).await;
         Ok(table.id)
     }

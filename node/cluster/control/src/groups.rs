@@ -104,7 +104,9 @@ impl<'a> GroupController<'a> {
             match self.runtime.within(LIVENESS_POLL_INTERVAL, receiver.recv()).await.flatten() {
                 Some((member, done)) => {
                     waiting.remove(&member);
-                    done.err().into_iter().for_each(|error| leave(member, error));
+                    if let Some(error) = done.err() {
+                        leave(member, error);
+                    }
                 }
                 None => waiting.retain(|&member, &mut node| {
                     let is_offline = self.control.is_offline(node);

@@ -272,7 +272,9 @@ pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>
         match reply {
             Some((place, HeartbeatOutcome::Acked(ack))) => {
                 reporter.on_ack(ack.upto);
-                ack.map.into_iter().for_each(|map| nodes.take_map(map));
+                if let Some(map) = ack.map {
+                    nodes.take_map(map);
+                }
                 has_reported.set(true);
                 leader = Some(place);
             }
@@ -311,7 +313,9 @@ async fn send_in_turn<Fut: Future<Output = Option<HeartbeatOutcome>>>(
                 return (Some((place, reply)), true);
             }
             HeartbeatOutcome::Elsewhere(leader) => {
-                leader.into_iter().for_each(|leader| places.push_front(leader))
+                if let Some(leader) = leader {
+                    places.push_front(leader);
+                }
             }
             HeartbeatOutcome::Silent => unreachable.push(place),
         }

@@ -75,7 +75,9 @@ impl Nodes {
     pub fn prefer_map(&self, own: NodeId) {
         let others = self.all().into_iter().map(|node| node.id).filter(|&id| id != own);
         self.unconfirmed.borrow_mut().extend(others);
-        self.map().nodes.iter().for_each(|node| self.merge_registered(node.address.clone()));
+        for node in &self.map().nodes {
+            self.merge_registered(node.address.clone());
+        }
     }
 
     /// Whether a node is known to be permanently gone.

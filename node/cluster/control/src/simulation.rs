@@ -100,7 +100,9 @@ impl Simulation {
             PartitionRow::catalogue(place(&nodes, &copysets, TableId::CATALOGUE, 0, 1).remove(0).replicas);
         cluster.add_group(&own);
         let host = Rc::new(Host::new(clock.clone(), own));
-        rows.iter().for_each(|row| host.preload(&node_key(row.id), &row.to_attributes()));
+        for row in &rows {
+            host.preload(&node_key(row.id), &row.to_attributes());
+        }
         let table_size = TABLE_PARTITIONS_MIN.max(nodes.len() * usize::from(shape.shards));
         for (id, first) in (1..).zip((1..=shape.partitions).step_by(table_size)) {
             let table = TableRow::new(TableId(id), format!("table{id}"), catalogue::schema());

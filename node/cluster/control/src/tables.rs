@@ -320,7 +320,9 @@ impl TableController<'_> {
     ) -> Result<TableRow, ControlError> {
         let table = TableRow { status: TableStatus::Deleting, ..table };
         let mut rows = self.control.indexes().indexes_of(&table).await?;
-        rows.iter_mut().for_each(|index| index.status = TableStatus::Deleting);
+        for index in &mut rows {
+            index.status = TableStatus::Deleting;
+        }
         rows.push(table.clone());
         self.control.streams().put_tables(tenure, &rows, &table.features).await?;
         Ok(table)
@@ -460,6 +462,8 @@ fn activated(mut table: TableRow) -> TableRow {
     table.settings.import = table.settings.import.map(|_| ImportStage::Loading);
     table.features.told = table.features.version;
     let empty = table.features.global.iter_mut().filter(|index| index.status == IndexStatus::Creating);
-    empty.for_each(|index| index.status = IndexStatus::Active);
+    for index in empty {
+        index.status = IndexStatus::Active;
+    }
     table
 }

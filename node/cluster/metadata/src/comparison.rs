@@ -198,7 +198,9 @@ impl Map {
             MapPart::Rows => {
                 let gone =
                     self.missing(part, listed, listed.rows.iter().map(|row| row.key.clone()).collect());
-                gone.iter().for_each(|key| self.remove(key));
+                for key in &gone {
+                    self.remove(key);
+                }
                 let is_new = |MapRow { key, row }: &&MapRow| {
                     let is_new = self.rows.get(key).is_none_or(|known| **known != **row);
                     if is_new {
@@ -213,7 +215,9 @@ impl Map {
             MapPart::Routes => {
                 let key = |route: &PartitionLocation| route_key(route.table, &route.lower);
                 let gone = self.missing(part, listed, listed.routes.iter().map(key).collect());
-                gone.iter().for_each(|key| self.routes.remove(key));
+                for key in &gone {
+                    self.routes.remove(key);
+                }
                 let is_new = |route: &&PartitionLocation| {
                     let known = self.routes.get(&key(route)).map(route::word);
                     let is_new = known.is_none_or(|known| !is_same(known, route.word));

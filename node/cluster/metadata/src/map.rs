@@ -185,7 +185,9 @@ impl Map {
         let waiting = std::mem::take(&mut self.waiting).into_iter();
         let (own, others): (Rows, Rows) = waiting.partition(|(_, partition)| partition.table == id);
         self.waiting = others;
-        own.values().for_each(|partition| self.place(&location_of(partition)));
+        for partition in own.values() {
+            self.place(&location_of(partition));
+        }
     }
 
     /// Applies the deletion of a catalogue row. A table's partitions are removed with it. A split partition has already
@@ -230,7 +232,9 @@ impl Map {
         let from = self.routes.from(self.routes.rank(&beginning));
         let own = from.take_while(|route| route.begins_with(&beginning));
         let own: Vec<Vec<u8>> = own.map(|route| route.key_suffix(0)).collect();
-        own.iter().for_each(|key| self.routes.remove(key));
+        for key in &own {
+            self.routes.remove(key);
+        }
     }
 
     /// Sets a partition's location from the catalogue, unless its leader has reported a newer one.

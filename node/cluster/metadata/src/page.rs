@@ -84,7 +84,9 @@ impl<'a> Entry<'a> {
     /// The same, replacing the content of `to`.
     pub fn copy_key(&self, bytes: usize, to: &mut Vec<u8>) {
         to.clear();
-        self.suffix_pieces(bytes).iter().for_each(|piece| to.extend_from_slice(piece));
+        for piece in &self.suffix_pieces(bytes) {
+            to.extend_from_slice(piece);
+        }
     }
 
     fn suffix_pieces(&self, bytes: usize) -> [&'a [u8]; 2] {
@@ -148,7 +150,9 @@ impl Page {
             let rest = entry.suffix_pieces(shared);
             varint::write(&mut bytes, (rest[0].len() + rest[1].len()) as u64);
             let key = bytes.len();
-            rest.iter().for_each(|piece| bytes.extend_from_slice(piece));
+            for piece in &rest {
+                bytes.extend_from_slice(piece);
+            }
             let slot: Slot = [begin.to_le_bytes(), head(&bytes[key..]).to_le_bytes()];
             bytes.extend_from_slice(entry.value);
             bytes[at..at + size_of::<Slot>()].copy_from_slice(slot.as_flattened());

@@ -23,7 +23,9 @@ pub(crate) fn write(location: &PartitionLocation) -> Vec<u8> {
     let places = location.copies.iter().chain(&location.logs);
     let mut to = Vec::with_capacity(32);
     let numbers = [partition.0, generation.0.into(), version.into(), ballot.round, ballot.replica.into()];
-    numbers.into_iter().for_each(|number| varint::write(&mut to, number));
+    for number in numbers {
+        varint::write(&mut to, number);
+    }
     varint::write(&mut to, location.copies.len() as u64);
     for place in places {
         varint::write(&mut to, place.node.0.into());

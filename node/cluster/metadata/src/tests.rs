@@ -62,7 +62,9 @@ fn put_node(map: &mut Map, id: u32) {
 /// Table 5, "berths", of the partitions 6 and 7.
 fn berths() -> Map {
     let mut map = Map::new();
-    (1..=3).for_each(|node| put_node(&mut map, node));
+    for node in 1..=3 {
+        put_node(&mut map, node);
+    }
     put_partition(&mut map, 5, 6, b"");
     put_partition(&mut map, 5, 7, b"m");
     put_table(&mut map, 5, "berths");

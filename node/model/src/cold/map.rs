@@ -436,7 +436,9 @@ mod tests {
                 let choice = number / CHOICES.pow(step) % CHOICES;
                 apply(&mut map, &mut tree, choice / KEYS, choice % KEYS, step);
             }
-            (0..KEYS).for_each(|key| compare(&map, &tree, key));
+            for key in 0..KEYS {
+                compare(&map, &tree, key);
+            }
         }
     }
 

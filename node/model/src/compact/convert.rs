@@ -86,7 +86,9 @@ impl Item<'_> {
     pub(super) fn converted(view: &ItemView<'_>, original: &[u8]) -> Item<'static> {
         let item_bytes = (view.header().item_bytes as usize).min(ITEM_BYTES_MAX);
         let mut writer = Writer::item(item_bytes + item_bytes / 4 + 2 * view.attributes().len());
-        view.attributes().iter().for_each(|entry| writer.archived_entry(entry));
+        for entry in view.attributes() {
+            writer.archived_entry(entry);
+        }
         Item { header: view.header(), bytes: Cow::Owned(writer.into_item_with(original)) }
     }
 }

@@ -182,7 +182,9 @@ fn the_writer_sorts_names_and_sets_and_rejects_duplicates() {
         for name in names {
             writer.string(name);
             let set = writer.open();
-            members.iter().for_each(|member| writer.number(&number(member)));
+            for member in members {
+                writer.number(&number(member));
+            }
             writer.close_sorted(set, Kind::NumberSet)?;
         }
         writer.finish().map(<[u8]>::to_vec)

@@ -117,7 +117,9 @@ impl Writer {
         mut write: impl FnMut(&mut Writer, T),
     ) {
         let open = self.open();
-        entries.into_iter().for_each(|entry| write(self, entry));
+        for entry in entries {
+            write(self, entry);
+        }
         self.close(open, kind);
     }
 
@@ -252,7 +254,9 @@ impl Writer {
         }
         spans.sort_unstable_by(order);
         let is_distinct = is_ascending(spans);
-        spans.drain(..).for_each(|span| bytes.extend_from_within(span));
+        for span in spans.drain(..) {
+            bytes.extend_from_within(span);
+        }
         bytes.drain(start..end);
         is_distinct
     }

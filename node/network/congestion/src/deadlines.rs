@@ -110,7 +110,9 @@ mod tests {
             let comparisons = Cell::new(0);
             let mut deadlines = Deadlines::default();
             let time = |time| Counted(time, &comparisons);
-            (0..connections).for_each(|at| deadlines.set(ConnectionHandle(at), Some(time(at))));
+            for at in 0..connections {
+                deadlines.set(ConnectionHandle(at), Some(time(at)));
+            }
             comparisons.set(0);
             let due = deadlines.pop_due(time(0)).unwrap();
             deadlines.set(due, Some(time(connections)));

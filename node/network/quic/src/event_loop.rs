@@ -408,7 +408,9 @@ impl<H: Handler> EventLoop<H> {
         *connection.lost.borrow_mut() = Some((cause, reason.to_owned()));
         // Lanes and their connection refer to each other, so the cycle is broken here.
         let lanes = mem::take(&mut *connection.lanes.borrow_mut());
-        lanes.values().for_each(Lane::close);
+        for lane in lanes.values() {
+            lane.close();
+        }
         if let Some(unsent) = connection.unsent.get() {
             unsent.clear();
         }
@@ -591,7 +593,9 @@ impl<H: Handler> Drop for EventLoop<H> {
         for connection in connections.iter().flatten() {
             self.lost(connection, LossCause::Other, "the endpoint is closed");
         }
-        self.state.work.counters.connections.iter().for_each(|count| count.set(0));
+        for count in &self.state.work.counters.connections {
+            count.set(0);
+        }
         self.state.own_ports.take();
         self.state.work.take(&mut Vec::new());
         self.state.phase.set(EndpointPhase::Closed);

@@ -59,7 +59,9 @@ mod tests {
     fn a_truncated_batch_yields_its_whole_frames_and_one_error() {
         let mut buffer = BytesMut::new();
         encode::<WriteBatchResponse>(&mut buffer, 7, 0, |buffer| {
-            (0..3).for_each(|id| encode_into(buffer, &GetResponse { item: Some(b"item") }, id, 0));
+            for id in 0..3 {
+                encode_into(buffer, &GetResponse { item: Some(b"item") }, id, 0);
+            }
         });
         let whole = frame::open(buffer.freeze()).unwrap();
         let frame_bytes = whole.body.len() / 3;

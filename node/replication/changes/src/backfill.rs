@@ -72,12 +72,16 @@ async fn save_progress<D: Disk, R: Runtime>(
     let change = partition.changelog().update_head(tenure, |head| match next {
         Some(next) => {
             let walks = head.walks.iter_mut().filter(|walk| walk.index == index);
-            walks.for_each(|walk| walk.from = next.to_vec());
+            for walk in walks {
+                walk.from = next.to_vec();
+            }
         }
         None => {
             head.walks.retain(|walk| walk.index != index);
             let sent = head.sent.iter_mut().filter(|sent| sent.index == index);
-            sent.for_each(|sent| sent.filled = found);
+            for sent in sent {
+                sent.filled = found;
+            }
         }
     });
     change.await

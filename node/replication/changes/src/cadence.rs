@@ -58,7 +58,9 @@ mod tests {
         let send = async |ready_ms: &u64| {
             runtime.sleep(Duration::from_millis(*ready_ms)).await;
             cadence.until_next(&runtime).await;
-            (0..batches).for_each(|_| cadence.count_batch());
+            for _ in 0..batches {
+                cadence.count_batch();
+            }
             (runtime.now_ns() - began_ns) / 1_000_000
         };
         runtime.block_on(&MemoryDisk::automatic(), all(ready_ms.iter().map(send)))

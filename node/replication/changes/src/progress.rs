@@ -23,7 +23,9 @@ impl Progress {
     /// Records that an index has all changes up to a slot.
     pub fn advance(&self, index: TableId, upto: Slot) {
         let cursors = self.cursors.iter().filter(|(one, _)| *one == index);
-        cursors.for_each(|(_, slot)| slot.set(Some(upto)));
+        for (_, slot) in cursors {
+            slot.set(Some(upto));
+        }
     }
 
     /// Records that an index has acknowledged changes.

@@ -80,7 +80,9 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
             let applied = self.partition.applied();
             // Nothing expires before the epoch, so this only reads.
             let first = self.partition.ttl().sweep(self.tenure, &ExpiredRow::default(), 0, 1).await;
-            first.iter().for_each(|first| self.report_next(first));
+            if let Ok(first) = &first {
+                self.report_next(first);
+            }
             let swept = match first {
                 Ok(SweepResult { next: Some(next), .. }) if self.remaining_ms(next.at_ms) == 0 => {
                     self.sweep(&mut pause).await

@@ -57,7 +57,9 @@ pub(crate) fn write(out: &mut BytesMut, group: &GroupMessage) {
             out.put_u64_le(chosen.0);
             out.put_u128_le(end);
             out.put_u32_le(entries.len() as u32);
-            entries.iter().for_each(|entry| write_entry(out, entry));
+            for entry in entries {
+                write_entry(out, entry);
+            }
         }
         Body::Consensus { message: Message::Accepted { ballot, upto, epoch }, .. } => {
             write_head(out, VOTE, group);

@@ -58,7 +58,9 @@ impl QueueHandle {
     /// Reports that writes of the queue may be decided.
     pub(crate) fn notify(&self) {
         self.progress.queues.borrow_mut().push_back(self.index);
-        self.progress.waker.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.progress.waker.take() {
+            waker.wake();
+        }
     }
 }
 
@@ -149,7 +151,9 @@ impl<D: Disk, R: Runtime, T> PendingWrites<D, R, T> {
         for partition in self.queues.take().into_iter().filter_map(|queue| queue.partition) {
             partition.lifecycle.write_queue().take();
         }
-        self.progress.waker.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.progress.waker.take() {
+            waker.wake();
+        }
     }
 }
 

@@ -340,21 +340,27 @@ mod tests {
     #[test]
     fn outcomes_are_evicted_below_the_lowest_unacknowledged_sequence() {
         let mut sessions = Sessions::default();
-        (1..=3).for_each(|sequence| record(&mut sessions, sequence, 1, sequence));
+        for sequence in 1..=3 {
+            record(&mut sessions, sequence, 1, sequence);
+        }
         assert_eq!(slot(&sessions, 1), Some(1));
         record(&mut sessions, 4, 3, 4);
         assert_eq!((slot(&sessions, 2), slot(&sessions, 3)), (None, Some(3)));
         assert_eq!(sessions.known(token(2, 0), First), TokenStatus::Stale, "a late duplicate is not new");
         assert_eq!(sessions.known(token(5, 0), Retry), TokenStatus::Fresh);
         // They take no memory for long.
-        (5..5_000).for_each(|sequence| record(&mut sessions, sequence, sequence, sequence));
+        for sequence in 5..5_000 {
+            record(&mut sessions, sequence, sequence, sequence);
+        }
         assert_eq!((sessions.recent.len(), sessions.older.len(), sessions.images.len()), (1024, 0, 1024));
     }
 
     #[test]
     fn outcomes_expire_after_ninety_seconds_of_log_time() {
         let mut sessions = Sessions::default();
-        (1..=91).for_each(|at| record(&mut sessions, at, 0, at * SECOND));
+        for at in 1..=91 {
+            record(&mut sessions, at, 0, at * SECOND);
+        }
         assert_eq!(slot(&sessions, 1), Some(1));
         sessions.pass(Timestamp(91 * SECOND + 1));
         record(&mut sessions, 92, 0, 91 * SECOND + 2);
@@ -370,7 +376,9 @@ mod tests {
     fn the_newest_outcome_of_a_shared_token_outlives_the_others() {
         let mut sessions = Sessions::default();
         let metadata = TokenMetadata { token: token(1, 0), new: ReturnContent::Nothing, old: None };
-        (1..=3).for_each(|at| sessions.record(&metadata, Slot(at), Timestamp(at), None));
+        for at in 1..=3 {
+            sessions.record(&metadata, Slot(at), Timestamp(at), None);
+        }
         for (count, expected) in [(3, Some(3)), (1, Some(3)), (0, None)] {
             sessions.shrink(count * OUTCOME_BYTES);
             assert_eq!(slot(&sessions, 1), expected);
@@ -388,7 +396,9 @@ mod tests {
     #[test]
     fn a_write_is_still_deduplicated_after_its_images_are_evicted() {
         let mut sessions = Sessions::default();
-        (1..=20).for_each(|sequence| record(&mut sessions, sequence, 0, sequence));
+        for sequence in 1..=20 {
+            record(&mut sessions, sequence, 0, sequence);
+        }
         sessions.shrink(10_000);
         assert!(sessions.bytes() <= 10_000);
         assert_eq!((slot(&sessions, 1), slot(&sessions, 20)), (None, Some(20)));
@@ -425,9 +435,13 @@ mod tests {
             assert_eq!(sessions.known(token(sequence, 0), Unnumbered), TokenStatus::Fresh);
             assert_eq!(sessions.known(token(sequence, 0), Retry), TokenStatus::Forgotten);
         }
-        (13..=100).for_each(|at| sessions.pass(Timestamp(at * SECOND)));
+        for at in 13..=100 {
+            sessions.pass(Timestamp(at * SECOND));
+        }
         assert_eq!(sessions.known(token(13, 0), Retry), TokenStatus::Forgotten, "write 11 is 89 s old");
-        (101..=103).for_each(|at| sessions.pass(Timestamp(at * SECOND)));
+        for at in 101..=103 {
+            sessions.pass(Timestamp(at * SECOND));
+        }
         assert_eq!(sessions.known(token(13, 0), Retry), TokenStatus::Fresh, "all that was forgotten is old");
     }
 }

@@ -119,7 +119,9 @@ mod tests {
             let mut from = Reader::new(&to.bytes);
             assert_eq!(read(&mut from), Some(settings));
             assert!(from.is_empty());
-            (0..to.bytes.len()).for_each(|end| assert_eq!(read(&mut Reader::new(&to.bytes[..end])), None));
+            for end in 0..to.bytes.len() {
+                assert_eq!(read(&mut Reader::new(&to.bytes[..end])), None);
+            }
         }
     }
 

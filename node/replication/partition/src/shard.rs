@@ -364,7 +364,9 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// Rejects new requests and wakes all waiters, so that in-flight requests end.
     pub fn close(&self) {
-        self.core.all().iter().for_each(|partition| partition.close());
+        for partition in &self.core.all() {
+            partition.close();
+        }
     }
 
     /// The shard's fatal error, if any.
@@ -419,24 +421,30 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                     // Heartbeats that come without a disk report end the last one.
                     self.engine.wake_waiters();
                 }
-                began.into_iter().for_each(|core| self.liveness_changed(core));
-                chosen.into_iter().for_each(|message| self.deliver(from, message));
+                if let Some(core) = began {
+                    self.liveness_changed(core);
+                }
+                for message in chosen {
+                    self.deliver(from, message);
+                }
             }
         }
     }
 
     /// Support with a core began or lapsed.
     fn liveness_changed(&self, core: usize) {
-        self.listed(|registry| registry.shared(core))
-            .iter()
-            .for_each(|partition| partition.replication().on_liveness());
+        for partition in &self.listed(|registry| registry.shared(core)) {
+            partition.replication().on_liveness();
+        }
     }
 
     fn handle_wal_report(&self, from: ShardAddr, report: WalReport) {
         let mutant_enabled = self.hub.runtime.mutant_enabled(mutants::OLD_COPY_TAKEN_IN);
         self.hub.peers.handle_wal_report(from, report, |known| mutant_enabled || self.has_reached(known));
         if self.hub.peers.witness.borrow().newer_at().is_some() {
-            self.all().iter().for_each(|partition| partition.close());
+            for partition in &self.all() {
+                partition.close();
+            }
         }
     }
 
@@ -469,7 +477,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         });
         for id in self.hub.timers.due_notices(self.hub.now()) {
             let partition = self.partitions.borrow().get(&id).cloned();
-            partition.into_iter().for_each(|partition| partition.replication().send_notice());
+            if let Some(partition) = partition {
+                partition.replication().send_notice();
+            }
         }
         for id in self.hub.timers.due_checks(self.hub.now()) {
             let _attribution = Attribution::enter(id, Activity::Scrubs);
@@ -498,7 +508,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             self.announced();
             self.hub.peers.send_wal_reports(self.wal_position());
             let memo = self.hub.peers.witness.borrow_mut().memo(self.hub.now());
-            memo.into_iter().for_each(|memo| self.engine.write_memo(&memo));
+            if let Some(memo) = memo {
+                self.engine.write_memo(&memo);
+            }
         }
     }
 
@@ -509,7 +521,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         self.hub.peers.set_disk_report(report);
         self.hub.peers.full_disks.borrow_mut().expire(self.hub.now());
         if report.fullness != Fullness::HasSpace {
-            self.listed(|registry| &registry.led).iter().for_each(|partition| partition.leave_full_disk());
+            for partition in &self.listed(|registry| &registry.led) {
+                partition.leave_full_disk();
+            }
         }
     }
 

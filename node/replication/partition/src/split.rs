@@ -61,7 +61,9 @@ impl Split {
 
     pub fn write(&self, to: &mut Writer) {
         self.members.write(to);
-        self.children.iter().for_each(|child| to.prefixed(&child.stored));
+        for child in &self.children {
+            to.prefixed(&child.stored);
+        }
     }
 
     pub fn read(from: &mut Reader<'_>) -> Option<Split> {

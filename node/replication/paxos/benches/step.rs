@@ -144,7 +144,9 @@ fn main() {
     group.replicas[0].step(Time(1), Input::Campaign, &group.env, &mut out);
     group.settle(0, &out);
     assert_eq!(group.replicas[0].role(), ReplicaRole::Leader);
-    (1..10_000u128).for_each(|checksum| group.write(checksum));
+    for checksum in 1..10_000u128 {
+        group.write(checksum);
+    }
 
     const WRITES: u64 = 1_000_000;
     let mut best_ns = f64::MAX;

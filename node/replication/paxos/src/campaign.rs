@@ -409,7 +409,9 @@ fn adopt<F: Environment>(
             EntryKind::Swap(configuration) => Some(configuration),
             EntryKind::Command | EntryKind::Noop => None,
         };
-        contenders.iter_mut().for_each(|(_, entries)| *entries = &entries[1..]);
+        for (_, entries) in &mut contenders {
+            *entries = &entries[1..];
+        }
     }
 }
 

@@ -160,7 +160,9 @@ impl Replica {
             let end = self.log.end().slot;
             let Role::Leading(leading) = &mut self.role else { return };
             let added = leading.peers.iter_mut().filter(|peer| change.added().contains(&peer.member));
-            added.for_each(|peer| peer.matched = end);
+            for peer in added {
+                peer.matched = end;
+            }
         }
         self.replicate_all(step);
     }

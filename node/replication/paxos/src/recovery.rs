@@ -98,7 +98,9 @@ impl DurableState {
         }
         let entries = &entries[covered..];
         let keep = usize::try_from(junction.slot.0 - self.base.slot.0).unwrap_or(usize::MAX);
-        self.entries[..keep].iter_mut().for_each(|entry| entry.ballot = entry.ballot.max(ballot));
+        for entry in &mut self.entries[..keep] {
+            entry.ballot = entry.ballot.max(ballot);
+        }
         if !entries.is_empty() {
             self.entries.truncate(keep);
             self.entries.extend_from_slice(entries);
@@ -140,7 +142,9 @@ impl DurableState {
 
     pub(crate) fn log(&self) -> Log {
         let mut log = Log::new(self.base, self.configuration);
-        self.entries.iter().for_each(|entry| log.append(*entry));
+        for entry in &self.entries {
+            log.append(*entry);
+        }
         log.choose(self.chosen.min(log.end().slot));
         assert!(self.base.slot <= self.chosen, "a log starts after a chosen entry");
         assert_eq!(log.end().slot, self.end(), "a restart keeps every vote");

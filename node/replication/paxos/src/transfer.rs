@@ -36,7 +36,9 @@ impl Replica {
         let Role::Leading(leading) = &mut self.role else { return };
         let ballot = leading.ballot;
         // Stop batching, so that the next leader gets the latest proposals.
-        leading.peers.iter_mut().for_each(Peer::end_batch);
+        for peer in &mut leading.peers {
+            peer.end_batch();
+        }
         for at in 0..leading.peers.len() {
             self.replicate(step, at);
         }

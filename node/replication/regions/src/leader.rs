@@ -101,7 +101,9 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
             let applied = self.partition.applied();
             workers.extend(self.update_followers().into_iter().map(|new| run_workers(new).boxed_local()));
             self.applied.notify();
-            self.followers.borrow().iter().for_each(|follower| follower.applied.notify());
+            for follower in self.followers.borrow().iter() {
+                follower.applied.notify();
+            }
             unless(self.partition.until_changed(applied), workers.by_ref().count()).await;
             if self.partition.applied() == applied {
                 return;
@@ -134,7 +136,9 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
             }
         }
         assert!(state.links().eq(followers.iter().map(|one| one.link)), "each link has one follower");
-        old.iter().for_each(|follower| follower.stop());
+        for follower in &old {
+            follower.stop();
+        }
         new
     }
 }

@@ -11,7 +11,9 @@ pub(crate) struct Signal(RefCell<Vec<Waker>>);
 impl Signal {
     /// Makes all waiters check their conditions again.
     pub fn notify(&self) {
-        self.0.borrow_mut().drain(..).for_each(Waker::wake);
+        for waker in self.0.borrow_mut().drain(..) {
+            waker.wake();
+        }
     }
 
     /// Waits for a condition whose changes are followed by [`Signal::notify`].

@@ -193,7 +193,9 @@ fn release_on_failure(
     ranges.iter().cloned().try_for_each(reserve).inspect_err(|_| {
         // The caller needs the first error.
         let _ = opened.set_len(length);
-        ranges.iter().for_each(|bytes| drop(system::punch_hole(&opened, bytes.clone())));
+        for bytes in ranges {
+            drop(system::punch_hole(&opened, bytes.clone()));
+        }
     })
 }
 

@@ -320,7 +320,9 @@ impl Reactor {
         }
         // Wakers run arbitrary code and dropping a file re-enters the reactor, so no borrow may be held.
         drop(slots);
-        woken.drain(..).for_each(Waker::wake);
+        for waker in woken.drain(..) {
+            waker.wake();
+        }
         *self.woken.borrow_mut() = woken;
         drop(released);
         any

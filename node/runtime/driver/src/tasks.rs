@@ -112,7 +112,9 @@ impl Tasks {
         (task.state, task.slice_ns) = (State::Ready, slice_ns);
         self.ready += 1;
         // This only puts the task into its queue.
-        task.waker.iter().for_each(Waker::wake_by_ref);
+        if let Some(waker) = &task.waker {
+            waker.wake_by_ref();
+        }
     }
 
     fn has_deferred(&self) -> bool {
@@ -176,7 +178,9 @@ pub fn is_core_thread() -> bool {
 pub fn end() {
     with_tasks(|tasks| {
         tasks.has_ended = true;
-        (0..tasks.slots.capacity() as u32).for_each(|number| tasks.wake(number));
+        for number in 0..tasks.slots.capacity() as u32 {
+            tasks.wake(number);
+        }
     });
 }
 

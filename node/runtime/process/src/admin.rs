@@ -53,7 +53,9 @@ impl AdminEndpoint {
 
     fn open_with(address: SocketAddr, admin: Admin, max_wait: Duration) -> io::Result<AdminEndpoint> {
         let guard = admin.guard.clone();
-        admin.https.iter().for_each(|(_, renewal)| admin.readiness.show(renewal.warning()));
+        if let Some((_, renewal)) = &admin.https {
+            admin.readiness.show(renewal.warning());
+        }
         let https = admin.https.as_ref().map(|(https, _)| https.clone());
         WebServer::open("admin", address, admin, guard, https, max_wait).map(AdminEndpoint)
     }

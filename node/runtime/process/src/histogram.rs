@@ -96,13 +96,17 @@ fn bucket_bounds() -> impl Iterator<Item = String> {
 pub fn render_histograms() -> String {
     let families = {
         let mut families = FAMILIES.lock().unwrap_or_else(PoisonError::into_inner);
-        families.values_mut().for_each(|(_, family)| prune(family));
+        for (_, family) in families.values_mut() {
+            prune(family);
+        }
         families.clone()
     };
     let mut text = String::new();
     for (name, (metric, family)) in families {
         text.push_str(&metric.header());
-        family.iter().for_each(|(labels, series)| series.render(&mut text, name, labels));
+        for (labels, series) in &family {
+            series.render(&mut text, name, labels);
+        }
     }
     text
 }

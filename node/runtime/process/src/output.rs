@@ -150,7 +150,9 @@ mod tests {
         const LINES: usize = 4000;
         let (reader, writer) = io::pipe().unwrap();
         let queue = Queue::start(writer).unwrap();
-        (0..LINES).for_each(|number| queue.push(format!("{number:1000}\n").as_bytes()));
+        for number in 0..LINES {
+            queue.push(format!("{number:1000}\n").as_bytes());
+        }
         queue.flush(Duration::from_millis(1));
         let kept = LINES - queue.dropped_count() as usize;
         assert!((QUEUE_BYTES_MAX / 1001..LINES).contains(&kept), "{kept}");

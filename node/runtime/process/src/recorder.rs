@@ -59,10 +59,14 @@ impl MetricsRecorder {
                     _ => format!("{name}{labels} {value}\n"),
                 });
             }
-            histograms.iter().for_each(|(labels, series)| series.render(&mut text, &name, labels));
+            for (labels, series) in &histograms {
+                series.render(&mut text, &name, labels);
+            }
             text.push('\n');
         }
-        self.families.lock().unwrap_or_else(PoisonError::into_inner).values_mut().for_each(Family::prune);
+        for family in self.families.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
+            family.prune();
+        }
         text
     }
 
@@ -152,7 +156,9 @@ mod tests {
         };
         let _kept = register("kept".to_owned());
         metrics::with_local_recorder(&recorder, || metrics::counter!("starts_total").increment(1));
-        (0..3 * PRUNED_SERIES_MIN).for_each(|table| register(table.to_string()).increment(1));
+        for table in 0..3 * PRUNED_SERIES_MIN {
+            register(table.to_string()).increment(1);
+        }
         let series = || -> Vec<String> {
             recorder.render().lines().filter(|line| line.starts_with(['p', 's'])).map(str::to_owned).collect()
         };

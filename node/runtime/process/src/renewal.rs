@@ -96,7 +96,9 @@ impl Drop for Renewal {
     fn drop(&mut self) {
         drop(self.stop.take());
         // A thread that has panicked has ended too.
-        self.thread.take().into_iter().for_each(|thread| drop(thread.join()));
+        if let Some(thread) = self.thread.take() {
+            drop(thread.join());
+        }
     }
 }
 

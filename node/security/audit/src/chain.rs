@@ -179,7 +179,9 @@ mod tests {
 
     fn problems(parts: &[(u64, u64, &[&str])]) -> String {
         let mut verifier = Verifier::default();
-        parts.iter().for_each(|(first, last, lines)| verifier.check("x", *first, *last, &lines.concat()));
+        for (first, last, lines) in parts {
+            verifier.check("x", *first, *last, &lines.concat());
+        }
         verifier.expect_up_to("the end", 4);
         verifier.problems.join("; ")
     }

@@ -219,7 +219,9 @@ mod tests {
     fn an_outage_bounds_the_queue_and_every_drop_is_counted() {
         let queue = Queue::default();
         for _ in 0..5 {
-            (0..3000).for_each(|key| queue.record(Trail::Data, Some("ann"), key, event));
+            for key in 0..3000 {
+                queue.record(Trail::Data, Some("ann"), key, event);
+            }
             deliver(&queue, None);
         }
         queue.push(Event { event_name: "CreateBackup".to_owned(), ..event() });
@@ -235,7 +237,9 @@ mod tests {
         let queue = Queue::default();
         for (user, requests) in [("eve", 5000), ("mal", 5000), ("ann", 200)] {
             let event = || Event { user_identity: Identity::user(user), ..event() };
-            (0..requests).for_each(|key| queue.record(Trail::Rejected, Some(user), (user, key), event));
+            for key in 0..requests {
+                queue.record(Trail::Rejected, Some(user), (user, key), event);
+            }
         }
         let events = deliver(&queue, Some(0));
         let drops = events.iter().filter(|event| event.event_source == Source::Audit);
@@ -247,7 +251,9 @@ mod tests {
     fn repeated_requests_are_merged_in_a_long_queue_or_while_the_leader_has_a_backlog() {
         let queue = Queue::default();
         for (backlog_ms, stored) in [(1, MERGE_FROM), (0, 2), (0, MERGE_FROM)] {
-            (0..5000).for_each(|request| queue.record(Trail::Data, Some("ann"), request % 2, event));
+            for request in 0..5000 {
+                queue.record(Trail::Data, Some("ann"), request % 2, event);
+            }
             assert_eq!(counts(&deliver(&queue, Some(backlog_ms))), (stored, 5000));
         }
         let mut budget = Budget::default();

@@ -194,7 +194,9 @@ mod tests {
 
     fn saved(directory: &Path) -> (Keyring, [PathBuf; 2]) {
         let drives = ["a", "b"].map(|name| directory.join(name));
-        drives.iter().for_each(|drive| fs::create_dir(drive).unwrap());
+        for drive in &drives {
+            fs::create_dir(drive).unwrap();
+        }
         let keyring = Keyring::new(&RootKey::create_file(&directory.join("root.key")).unwrap(), 7).unwrap();
         keyring.save(&drives).unwrap();
         (keyring, drives)

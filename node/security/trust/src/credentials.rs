@@ -145,20 +145,26 @@ mod tests {
     #[test]
     fn reports_are_bounded_and_expire() {
         let registry = Registry::default();
-        (0..=REPORTS_MAX as u64).for_each(|process| registry.record(process, false, b"old", 0));
+        for process in 0..=REPORTS_MAX as u64 {
+            registry.record(process, false, b"old", 0);
+        }
         assert_eq!(registry.list(0).len(), REPORTS_MAX);
         registry.record(7, false, b"new", REPORT_LIFETIME_MS - 1);
         registry.record(8, false, &[0; REPORT_BYTES_MAX + 1], REPORT_LIFETIME_MS);
         assert_eq!(registry.list(REPORT_LIFETIME_MS), [(7, 1, b"new".to_vec())]);
         let later_ms = 2 * REPORT_LIFETIME_MS;
-        (10_000..10_003).for_each(|process| registry.record(process, false, b"new", later_ms));
+        for process in 10_000..10_003 {
+            registry.record(process, false, b"new", later_ms);
+        }
         assert_eq!(registry.list(later_ms).len(), 3, "expired reports free their space");
     }
 
     #[test]
     fn many_applications_do_not_hide_a_router() {
         let registry = Registry::default();
-        (0..10_000).for_each(|process| registry.record(process, false, b"application", 0));
+        for process in 0..10_000 {
+            registry.record(process, false, b"application", 0);
+        }
         registry.record(10_000, true, b"router", 0);
         assert!(registry.list(0).contains(&(10_000, 0, b"router".to_vec())));
     }

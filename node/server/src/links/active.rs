@@ -103,7 +103,9 @@ impl ActiveLink {
             self.lane.send(frame)
         };
         // Like those in the datagram, these commit notices may overtake their entries.
-        rest.iter().for_each(|message| self.send_now(message));
+        for message in rest.iter() {
+            self.send_now(message);
+        }
     }
 
     /// Sends or queues a message, unless the link is full.

@@ -164,14 +164,18 @@ impl Links {
             tracing::warn!(peer = %link.to, %reason, "link closed after an invalid message");
             return connection.close(CloseCode::MalformedFrame, &reason.to_string());
         }
-        messages.drain(..).for_each(|message| deliver(link.to, message));
+        for message in messages.drain(..) {
+            deliver(link.to, message);
+        }
         self.decoded.replace(messages);
     }
 
     /// Sends what is due on a connection.
     pub fn flush(&self, connection: ConnectionId) {
-        if let Some(link) = self.joined.borrow().get(&connection) {
-            link.up.borrow_mut().iter_mut().for_each(ActiveLink::flush);
+        if let Some(link) = self.joined.borrow().get(&connection)
+            && let Some(link) = link.up.borrow_mut().as_mut()
+        {
+            link.flush();
         }
     }
 

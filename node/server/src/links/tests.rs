@@ -252,7 +252,9 @@ fn records_that_get_no_vote_still_arrive_in_shared_frames() {
         joined(&core, &one, &two).await;
         let before = one.links.counts().sent.get();
         for slot in 1..=10 {
-            (1..=48).for_each(|partition| one.send(&two, accept(partition, slot, 10)));
+            for partition in 1..=48 {
+                one.send(&two, accept(partition, slot, 10));
+            }
             core.sleep(Duration::from_micros(100)).await;
         }
         repeat(&core, || {}, || seen(&two.arrived.borrow()).len() == 480).await;
@@ -321,7 +323,9 @@ fn messages_of_thousands_of_groups_are_batched() {
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         let before = (one.endpoint.statistics().datagrams_sent, one.links.counts().dropped.get());
-        (1..=GROUPS).for_each(|partition| one.send(&two, accept(partition, 1, 10)));
+        for partition in 1..=GROUPS {
+            one.send(&two, accept(partition, 1, 10));
+        }
         repeat(&core, || {}, || seen(&two.arrived.borrow()).len() as u64 == GROUPS).await;
         let expected: Vec<(u64, u64, usize)> = (1..=GROUPS).map(|partition| (partition, 1, 10)).collect();
         assert!(seen(&two.arrived.borrow()) == expected, "they keep their order");

@@ -71,7 +71,9 @@ impl MetadataConfig {
         let (mut config, _): (MetadataConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
         let base = path.parent().unwrap_or(Path::new(""));
         config.tls.locate(base);
-        config.admin.iter_mut().for_each(|admin| admin.locate(base));
+        if let Some(admin) = &mut config.admin {
+            admin.locate(base);
+        }
         config.check()?;
         Ok(config)
     }

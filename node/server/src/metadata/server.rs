@@ -118,8 +118,8 @@ async fn report(core: &Core, server: &Server, plan: &Plan, endpoint: &Endpoint, 
         stalls.report();
         connections.set(endpoint.statistics().client_connections);
         let is_whole = server.map_updater.is_whole();
-        if is_whole {
-            ready.take().into_iter().for_each(|ready| ready());
+        if is_whole && let Some(ready) = ready.take() {
+            ready();
         }
         if ready.is_none() {
             plan.map.observe(!is_whole);

@@ -299,7 +299,9 @@ mod tests {
     impl Node {
         fn new() -> Node {
             let node = Node(tempfile::tempdir().unwrap());
-            node.shards().iter().for_each(|shard| std::fs::create_dir(shard).unwrap());
+            for shard in node.shards().iter() {
+                std::fs::create_dir(shard).unwrap();
+            }
             node
         }
 

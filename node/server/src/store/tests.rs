@@ -224,7 +224,9 @@ fn a_change_that_is_interrupted_at_any_step_is_completed_by_the_next_start() {
 #[test]
 fn the_keyring_survives_the_loss_of_a_drive_and_a_key_error_changes_nothing() {
     let machine = Machine::new("p", 2);
-    ["right", "wrong"].into_iter().for_each(|name| drop(RootKey::create_file(&machine.path(name)).unwrap()));
+    for name in ["right", "wrong"] {
+        drop(RootKey::create_file(&machine.path(name)).unwrap());
+    }
     let start = |drives: &str, key: Option<&str>| {
         let paths = machine.paths(drives);
         let root = key.map(|name| RootKey::file(machine.path(name)));
@@ -244,6 +246,8 @@ fn the_keyring_survives_the_loss_of_a_drive_and_a_key_error_changes_nothing() {
     assert_eq!(start("ab", Some("right")).unwrap(), key);
     machine.rename("a", "failed");
     assert_eq!(start("b", Some("right")).unwrap(), key);
-    ["b/keyring-a", "b/keyring-b"].into_iter().for_each(|copy| machine.rename(copy, "lost"));
+    for copy in ["b/keyring-a", "b/keyring-b"] {
+        machine.rename(copy, "lost");
+    }
     is_rejected("b", Some("right"), "its keyring is missing");
 }

@@ -278,7 +278,9 @@ fn describe_administration(
             let Some((last, others)) = decode::<wire::DrainNodes>(frame)?.nodes.split_last() else {
                 return Ok(());
             };
-            others.iter().for_each(|node| event.add_resource("node", NodeId::from(node)));
+            for node in others.iter() {
+                event.add_resource("node", NodeId::from(node));
+            }
             ("DrainNode", "node", NodeId::from(last).to_string())
         }
         AdminKind::ChangeKeys => match decode::<wire::ChangeKeys>(frame)?.into() {
@@ -408,5 +410,7 @@ pub(super) fn add_table(event: &mut Event, name: &str) {
     let table = format!("{:.255}", index.map_or(name, |(table, _)| table));
     event.add_resource("table", &table);
     event.add_parameter("tableName", table);
-    index.into_iter().for_each(|(_, index)| event.add_parameter("indexName", format!("{index:.255}")));
+    if let Some((_, index)) = index {
+        event.add_parameter("indexName", format!("{index:.255}"));
+    }
 }

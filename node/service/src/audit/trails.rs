@@ -109,7 +109,9 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
             let runtime = self.context.runtime.clone();
             self.context.runtime.spawn(async move {
                 runtime.sleep(DROP_REPORT_INTERVAL).await;
-                auditor.upgrade().iter().for_each(|auditor| auditor.report_drops());
+                if let Some(auditor) = auditor.upgrade() {
+                    auditor.report_drops();
+                }
             });
         }
         is_admitted
@@ -117,7 +119,9 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
 
     fn report_drops(&self) {
         let reports = self.quotas.borrow_mut().take_drops(self.context.now_ms());
-        reports.into_iter().for_each(|event| self.queue.push(event));
+        for event in reports {
+            self.queue.push(event);
+        }
     }
 
     pub(crate) async fn read_audit(&self, frame: &Frame) -> Response {

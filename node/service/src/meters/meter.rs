@@ -319,7 +319,9 @@ mod tests {
             let attempts = (0..40)
                 .map(|_| meter.take(AccessKind::Write, units(5), Some(Headroom::Plenty), false, now_us));
             let taken = attempts.filter(|verdict| *verdict == Verdict::Admit).count();
-            (0..taken).for_each(|_| meter.settle(AccessKind::Write, units(5), units(5), b"key"));
+            for _ in 0..taken {
+                meter.settle(AccessKind::Write, units(5), units(5), b"key");
+            }
             meter.tick(&PartitionSettings::default(), units(100), now_us);
         }
         let state = meter.state.borrow();
@@ -331,8 +333,9 @@ mod tests {
     fn hot_keys_are_reported_soon_and_handled_if_the_partition_is_busy() {
         let meter = Meter::new(&row(0, None), units(100), Units::ZERO, 0);
         let second = |second: u64, writes: u64| {
-            (0..writes)
-                .for_each(|write| meter.settle(AccessKind::Write, Units::ZERO, units(1), &[write as u8]));
+            for write in 0..writes {
+                meter.settle(AccessKind::Write, Units::ZERO, units(1), &[write as u8]);
+            }
             meter.tick(&PartitionSettings::default(), units(100), second * SECOND_US);
             let weight = meter.weight();
             meter.evaluate_keys(units(100), second * SECOND_US);

@@ -193,7 +193,9 @@ mod tests {
         let on_demand_max = Rates { read_units: Some(10), write_units: None };
         let settings = PartitionSettings { version: 1, on_demand_max, ..PartitionSettings::default() };
         let take = |access| natives.take((TABLE, &settings), access, units(10), &watch);
-        (0..5).for_each(|_| drop(take(AccessKind::Read).unwrap()));
+        for _ in 0..5 {
+            drop(take(AccessKind::Read).unwrap());
+        }
         take(AccessKind::Read).unwrap().settle(units(30));
         assert_eq!(take(AccessKind::Read).err(), Some(Throttled::OnDemand));
         assert!((0..5).all(|_| take(AccessKind::Write).is_ok()), "there is no limit");
@@ -204,10 +206,14 @@ mod tests {
     fn many_tables_are_counted_together() {
         let natives = TableQuotas::new(1);
         let tables = TABLES_COUNTED_MAX as u64 + 5;
-        (0..tables).for_each(|table| natives.follow(TableId(table), AccessKind::Read).settle(Units::ONE));
+        for table in 0..tables {
+            natives.follow(TableId(table), AccessKind::Read).settle(Units::ONE);
+        }
         let used: FxHashMap<TableId, Usage> = natives.used().into_iter().collect();
         assert_eq!((used.len(), used[&OTHER_TABLES].reads), (TABLES_COUNTED_MAX + 1, units(5)));
-        (0..10).for_each(|table| natives.forget(TableId(table)));
+        for table in 0..10 {
+            natives.forget(TableId(table));
+        }
         natives.follow(TableId(tables), AccessKind::Read).settle(Units::ONE);
         assert!(natives.used().iter().any(|(table, _)| *table == TableId(tables)));
     }

@@ -88,7 +88,9 @@ fn owner_in(found: &ArchivedLookupResponse<'_>, table: TableRef<'_>, nodes: &Nod
 
 /// The route in a response, if any. Records its nodes' addresses.
 fn route_in(found: &ArchivedLookupResponse<'_>, nodes: &Nodes) -> Option<PartitionLocation> {
-    found.nodes.iter().for_each(|node| nodes.add_hint(node.into()));
+    for node in found.nodes.iter() {
+        nodes.add_hint(node.into());
+    }
     found.answers.first()?.route.as_ref().map(PartitionLocation::from)
 }
 

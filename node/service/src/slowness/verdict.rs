@@ -146,7 +146,9 @@ mod tests {
             assert_eq!(verdict.reason(), None);
         }
         for rounds in [15, 30, 60] {
-            (0..OUTLIER_ROUNDS).for_each(|_| verdict.record(Some("slow".to_owned())));
+            for _ in 0..OUTLIER_ROUNDS {
+                verdict.record(Some("slow".to_owned()));
+            }
             for _ in 0..rounds {
                 assert_eq!(verdict.reason(), Some("slow"));
                 verdict.record(None);

@@ -90,7 +90,9 @@ mod tests {
         let runtime = TestRuntime::new(1);
         let drive = Arc::new(DriveBudget::default());
         let shards: Vec<_> = (0..64).map(|_| BackgroundQueue::new(runtime.clone())).collect();
-        shards.iter().for_each(|shard| shard.share(Arc::clone(&drive), 0));
+        for shard in &shards {
+            shard.share(Arc::clone(&drive), 0);
+        }
         let total = |kind, busy: usize, configured| {
             let mut total = 0;
             for _ in 0..10 {

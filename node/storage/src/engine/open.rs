@@ -124,7 +124,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             state_bytes_max: Cell::new(u64::MAX),
         };
         let engine = Engine::assemble(Rc::new(state), bookmarks.scrub);
-        flushed.into_iter().for_each(|batch| engine.inner.committer.add_finished(batch));
+        for batch in flushed {
+            engine.inner.committer.add_finished(batch);
+        }
         let state = Rc::downgrade(&engine.inner.state);
         engine.background().follow_pressure(move || state.upgrade().map_or(1.0, |state| state.pressure()));
         // The first frame of this run makes the truncation final. Nothing is served before it is durable, or another
@@ -290,9 +292,15 @@ fn ring_after(found: &RecoveredWal, partitions: &Partitions, wal: &WalConfig) ->
         ring.retain();
     }
     ring.set_index(found.index.clone());
-    found.live.iter().for_each(|&segment| ring.add_live(segment));
-    found.free.iter().for_each(|&file| ring.add_free(file));
-    found.leaving.iter().for_each(|&file| ring.add_leaving(found.last + 1, file));
+    for &segment in &found.live {
+        ring.add_live(segment);
+    }
+    for &file in &found.free {
+        ring.add_free(file);
+    }
+    for &file in &found.leaving {
+        ring.add_leaving(found.last + 1, file);
+    }
     for partition in partitions.iter() {
         partition.tail.kept_segments().for_each(|segment| ring.pin(segment));
     }

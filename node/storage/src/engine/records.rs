@@ -43,7 +43,9 @@ pub(super) fn rewrite_pending<D: Disk>(
         pin(log, partition, segment, entry.slot);
         locations.push((entry.slot, RecordLocation { segment, frame }));
     }
-    locations.into_iter().for_each(|(slot, at)| partition.tail.moved(slot, at));
+    for (slot, at) in locations {
+        partition.tail.moved(slot, at);
+    }
     Ok(())
 }
 

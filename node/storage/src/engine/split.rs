@@ -75,7 +75,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             self.inner.state.pages.widen_pins(id);
         }
         if let Some(damage) = damage {
-            children.iter().for_each(|child| self.inner.damage.record_damage(child.id, damage.clone()));
+            for child in &children {
+                self.inner.damage.record_damage(child.id, damage.clone());
+            }
         }
         self.inner.schedule.wake_flusher();
         Ok(durable)

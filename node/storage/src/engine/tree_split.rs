@@ -168,7 +168,9 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             splitting.parts.iter().map(|part| (part.of.id, part.frozen.memtable.bounds().clone())).collect();
         let cut = tree::split_tree(pages, &mut batch, limits, splitting.tree, &ranges).await;
         let pieces = cut.inspect_err(|error| {
-            splitting.parts.iter().for_each(|part| self.damage.on_error(part.of, error))
+            for part in &splitting.parts {
+                self.damage.on_error(part.of, error);
+            }
         })?;
         for piece in pieces.unowned {
             self.state.release_tree(&mut batch, &piece).await;

@@ -148,7 +148,9 @@ impl Memtable {
         if !self.active.is_empty() {
             self.freeze();
         }
-        self.frozen.iter_mut().for_each(|layer| layer.splits += 1);
+        for layer in &mut self.frozen {
+            layer.splits += 1;
+        }
         self.bounds.split(key).map(|bounds| Memtable {
             active: Generation::default(),
             frozen: self.frozen.clone(),

@@ -80,7 +80,9 @@ fn released_generations_fold_into_one_without_tombstones() {
 #[test]
 fn a_pinned_state_shows_only_what_belongs_to_the_memtable() {
     let mut memtable = Memtable::default();
-    ["a", "b", "c", "d"].into_iter().for_each(|key| put(&mut memtable, key, key));
+    for key in ["a", "b", "c", "d"] {
+        put(&mut memtable, key, key);
+    }
     memtable.bounds = KeyBounds { lower: bytes("b"), upper: Some(bytes("d")) };
     let pinned = memtable.pin(Slot(4)).unwrap();
     let keys = |lower: &str, upper: Option<&str>| {

@@ -170,7 +170,9 @@ mod tests {
         assert_eq!(partitions.pressure(), 0.0);
         partitions.totals.bytes += 40;
         assert!(partitions.pressure() >= 1.0);
-        (0..80).for_each(|_| progress.pass());
+        for _ in 0..80 {
+            progress.pass();
+        }
         assert!(partitions.pressure() < 0.3);
     }
 

@@ -158,7 +158,9 @@ impl Replay for Partitions {
 
     fn gap(&mut self, last: u64) {
         self.may_lack_replicas = true;
-        self.map.values_mut().for_each(|partition| partition.record_gap(last));
+        for partition in self.map.values_mut() {
+            partition.record_gap(last);
+        }
     }
 }
 

@@ -10,7 +10,9 @@ const HEAD_BYTES: u64 = HEAD_BLOCKS * BLOCK_BYTES as u64;
 /// A superblock of several sectors, each of which contains the sequence.
 fn superblock(sequence: u64) -> Superblock {
     let mut superblock = tests::superblock(sequence, 80);
-    superblock.pieces.iter_mut().for_each(|piece| piece.checksum = sequence);
+    for piece in &mut superblock.pieces {
+        piece.checksum = sequence;
+    }
     superblock
 }
 
@@ -66,7 +68,9 @@ fn any_single_or_double_damage_of_the_copies_is_survived() {
 #[test]
 fn with_three_copies_damaged_it_is_reported_and_never_guessed() {
     let disk = anchored(5);
-    (0..3).for_each(|copy| corrupt(&disk, copy));
+    for copy in 0..3 {
+        corrupt(&disk, copy);
+    }
     let Err(OpenError::Corrupt { file, found, .. }) = read_back(&disk) else { panic!("not reported") };
     assert_eq!(file, FileId::Pages);
     assert!(found.ends_with("sequence 5"), "{found}");

@@ -84,7 +84,9 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         bytes.extend(previous.blocks_total.to_le_bytes());
         bytes.extend(previous.manifest_bytes.to_le_bytes());
         bytes.extend((previous.pieces.len() as u32).to_le_bytes());
-        previous.pieces.iter().for_each(|&piece| encode_page(piece, bytes));
+        for &piece in &previous.pieces {
+            encode_page(piece, bytes);
+        }
         let removed = if self.inner.runtime.mutant_enabled(mutants::REMOVAL_OMITTED) { &[] } else { removed };
         bytes.extend((removed.len() as u32).to_le_bytes());
         bytes.extend(removed.iter().flat_map(|id| id.0.to_le_bytes()));

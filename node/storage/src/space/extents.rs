@@ -280,7 +280,9 @@ impl Extents {
 
     /// Immediately frees unpublished blocks. No write to them may be in flight.
     pub fn abandon(&mut self, unpublished: &ExtentSet) {
-        unpublished.iter().for_each(|extent| self.abandon_extent(extent));
+        for extent in unpublished.iter() {
+            self.abandon_extent(extent);
+        }
     }
 
     pub(super) fn abandon_extent(&mut self, extent: Range<u64>) {

@@ -193,7 +193,9 @@ impl World {
             published.push(extent);
         }
         extents.publish(&set(&published));
-        published.iter().for_each(|&extent| model.set(extent, &[Block::Unpublished], Block::Used));
+        for &extent in &published {
+            model.set(extent, &[Block::Unpublished], Block::Used);
+        }
         used.extend(published);
         let bound = extents.encoded_free_bytes_max(0);
         assert_eq!(extents.begin_checkpoint(), model.durable + 1);
@@ -335,7 +337,7 @@ proptest! {
             let range = first..first + blocks;
             if range.clone().all(|block| model.contains_key(&block)) {
                 set.remove(range.clone());
-                range.for_each(|block| assert!(model.remove(&block).is_some()));
+                for block in range { assert!(model.remove(&block).is_some()); }
             } else if !range.clone().any(|block| model.contains_key(&block)) {
                 set.insert(range.clone());
                 model.extend(range.map(|block| (block, ())));

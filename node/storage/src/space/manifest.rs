@@ -247,7 +247,9 @@ impl Manifest {
             }
             None if encoded.version >= MANIFEST_VERSION_OF_SESSIONS => {
                 encode_sessions(&self.history, &self.memo, encoded.tail());
-                self.bookmarks.iter().for_each(|bookmarks| bookmarks.encode(encoded.tail()));
+                if let Some(bookmarks) = &self.bookmarks {
+                    bookmarks.encode(encoded.tail());
+                }
             }
             None => {}
         })
@@ -459,7 +461,9 @@ fn encode_sessions(history: &History, memo: &[u8], bytes: &mut Vec<u8>) {
     bytes.extend(count.to_le_bytes());
     bytes.extend(memo_bytes.to_le_bytes());
     for Session { id, first, last } in &history.0 {
-        [id, first, last].into_iter().for_each(|field| bytes.extend(field.to_le_bytes()));
+        for field in [id, first, last] {
+            bytes.extend(field.to_le_bytes());
+        }
     }
     bytes.extend(memo);
 }

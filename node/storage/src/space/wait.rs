@@ -54,7 +54,9 @@ impl<T> Detached<T> {
             state.value = Some(value);
             std::mem::take(&mut state.wakers)
         };
-        wakers.into_iter().for_each(Waker::wake);
+        for waker in wakers {
+            waker.wake();
+        }
     }
 }
 

@@ -362,7 +362,9 @@ impl Items {
         let passed = self.spans.first().map_or(self.bytes.len(), |span| span.start);
         if passed >= PASSED_TO_MOVED * (self.bytes.len() - passed) {
             self.bytes.drain(..passed);
-            self.spans.iter_mut().for_each(|span| span.start -= passed);
+            for span in &mut self.spans {
+                span.start -= passed;
+            }
         }
     }
 }
@@ -393,7 +395,9 @@ mod tests {
             let limits = Limits { leaf_bytes: leaf_blocks * BLOCK_BYTES, ..Limits::SMALL };
             let mut packer = Packer::new(TreeLayout { partition: PartitionId(1), limits, is_run: false }, 0);
             let count = blocks * 39;
-            (0..count).for_each(|key| packer.push(&key.to_be_bytes(), |value| value.extend([0; 86])));
+            for key in 0..count {
+                packer.push(&key.to_be_bytes(), |value| value.extend([0; 86]));
+            }
             packer.pack_rest() == count
         };
         let largest = |leaf_blocks| (1..2 * leaf_blocks).filter(|blocks| is_one(leaf_blocks, *blocks)).max();

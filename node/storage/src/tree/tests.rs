@@ -228,10 +228,9 @@ impl World {
                     .take(start as usize % 4 * 100)
                     .for_each(|byte| *byte = self.random.bits() as u8);
                 // The size in the header, by which runs are weighed.
-                image
-                    .get_mut(4..8)
-                    .into_iter()
-                    .for_each(|size| size.copy_from_slice(&(bytes as u32).to_le_bytes()));
+                if let Some(size) = image.get_mut(4..8) {
+                    size.copy_from_slice(&(bytes as u32).to_le_bytes());
+                }
                 (key, kept.then_some(image))
             })
             .collect()

@@ -72,7 +72,9 @@ mod tests {
             let at = frame % 100;
             FrameLocation { frame, segment: segment as u32, offset: at * 100_000 }
         };
-        (0..300).for_each(|frame| index.add(location(frame)));
+        for frame in 0..300 {
+            index.add(location(frame));
+        }
         for frame in 0..300 {
             let near = index.before(frame).unwrap();
             assert_eq!((near, near.segment), (location(near.frame), location(frame).segment));

@@ -151,9 +151,9 @@ mod tests {
     #[test]
     fn frames_that_are_not_durable_stay_for_the_next_time() {
         let mut cache = TailCache::new(1000);
-        [(5, 10), (6, 0), (7, 30), (8, 40)]
-            .into_iter()
-            .for_each(|(frame, bytes)| cache.add_frame(frame, &vec![1; bytes]));
+        for (frame, bytes) in [(5, 10), (6, 0), (7, 30), (8, 40)] {
+            cache.add_frame(frame, &vec![1; bytes]);
+        }
         assert_eq!(read(&mut cache, 4, 8), None, "that was before");
         assert_eq!(read(&mut cache, 6, 8), Some(vec![(6, 0), (7, 30)]));
         assert_eq!(read(&mut cache, 8, 8), None);
@@ -163,7 +163,9 @@ mod tests {
     #[test]
     fn a_reader_that_falls_behind_gets_no_frames_with_a_hole() {
         let mut cache = TailCache::new(1000);
-        (1..=3).for_each(|frame| cache.add_frame(frame, &[1; 400]));
+        for frame in 1..=3 {
+            cache.add_frame(frame, &[1; 400]);
+        }
         assert_eq!(read(&mut cache, 2, 4), None);
         cache.add_frame(4, &[1; 1000]);
         assert_eq!(read(&mut cache, 3, 5), Some(vec![(3, 400)]), "the next one is too large");

@@ -63,7 +63,9 @@ pub(crate) async fn run<D: Disk, R: Runtime>(
     })
     .await;
     log.borrow_mut().finish(&mut woken);
-    woken.drain(..).for_each(Waker::wake);
+    for waker in woken.drain(..) {
+        waker.wake();
+    }
 }
 
 /// Takes completions and submits the writes that are allowed, until there is nothing more to do.
@@ -98,7 +100,9 @@ fn drive<D: Disk, F: Future<Output = Result<D::Buffer, DiskError>>>(
             progress = true;
         }
         // Wakes the tasks after releasing the log, because a task that ends may drop handles of the engine.
-        woken.drain(..).for_each(Waker::wake);
+        for waker in woken.drain(..) {
+            waker.wake();
+        }
         if !progress {
             return;
         }
@@ -162,7 +166,9 @@ async fn create_segment<D: Disk, R: Runtime>(
                 log.wake_writer();
             }
         }
-        woken.drain(..).for_each(Waker::wake);
+        for waker in woken.drain(..) {
+            waker.wake();
+        }
         if log.borrow().ended() {
             return;
         }

@@ -47,7 +47,9 @@ impl Shard {
 
     /// Writes or rewrites a tree of about this many blocks, and commits it.
     pub fn fill(&self, id: PartitionId, blocks: u64) {
-        (0..blocks / 2).for_each(|key| self.put(id, key, 7000));
+        for key in 0..blocks / 2 {
+            self.put(id, key, 7000);
+        }
         flush_and_commit(&self.runtime, &self.disk, &self.engine, id, b"");
     }
 

@@ -66,7 +66,9 @@ impl Table {
                 let key = key(number).into();
                 let mut image = outline(image_bytes.0 as u32).to_vec();
                 image.truncate(8);
-                (0..image_bytes.1 / 8).for_each(|_| image.extend(random.bits().to_le_bytes()));
+                for _ in 0..image_bytes.1 / 8 {
+                    image.extend(random.bits().to_le_bytes());
+                }
                 image.resize(image_bytes.0, 0);
                 if deletes { Operation::Delete { key } } else { Operation::Put { key, image: image.into() } }
             });

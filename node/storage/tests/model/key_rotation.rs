@@ -19,7 +19,9 @@ impl World {
         }
         if oldest < keys.current_id() && !self.is_stopped() && self.random.once_in(8) {
             self.runtime.pass(&self.disk, ROTATION_INTERVAL);
-            PARTITIONS.into_iter().for_each(|id| self.checkpoint(id));
+            for id in PARTITIONS {
+                self.checkpoint(id);
+            }
             self.commit_checkpoint();
         }
     }

@@ -90,7 +90,9 @@ fn a_checkpoint_survives_the_loss_of_one_pair_of_superblocks() {
         runtime.set_mutants(mutants);
         flush_and_commit(&runtime, &disk, &engine, P1, b"new");
         let disk = disk.cut_power(|_, _, _| false);
-        COPY_BLOCKS[..2].iter().for_each(|block| disk.rot(FileId::Pages, block * BLOCK_BYTES as u64 + 40, 0));
+        for block in &COPY_BLOCKS[..2] {
+            disk.rot(FileId::Pages, block * BLOCK_BYTES as u64 + 40, 0);
+        }
         let (_, recovery) = open(&TestRuntime::new(2), &disk, config()).unwrap();
         let expected = if mutants.is_empty() { b"new" } else { b"old" };
         assert_eq!(recovery.partitions[0].begun.as_deref(), Some(&expected[..]));

@@ -606,7 +606,11 @@ impl World {
             return favoured(self, id);
         }
         match self.random.below(52) {
-            0 => (0..self.random.below(60)).for_each(|_| self.append(id)),
+            0 => {
+                for _ in 0..self.random.below(60) {
+                    self.append(id);
+                }
+            }
             1..=17 => self.append(id),
             18..=19 => self.create_or_drop(id),
             20..=23 => self.apply_and_compare(id)?,

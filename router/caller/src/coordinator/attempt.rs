@@ -209,7 +209,9 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         let mut times = vec![0; self.actions.len()];
         for (group, indexes) in self.groups.iter().enumerate() {
             let time = self.clock_of(group) + margin_ns;
-            indexes.iter().for_each(|index| times[*index] = time);
+            for index in indexes {
+                times[*index] = time;
+            }
         }
         times
     }

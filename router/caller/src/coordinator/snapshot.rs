@@ -102,7 +102,11 @@ impl<T: Transport> Caller<'_, T> {
                     are_steady &= found.is_steady;
                     indexes.iter().zip(found.items).for_each(|(index, item)| items[*index] = item);
                 }
-                Err(Error::Conflict { .. }) => indexes.iter().for_each(|index| conflicts[*index] = true),
+                Err(Error::Conflict { .. }) => {
+                    for index in indexes {
+                        conflicts[*index] = true;
+                    }
+                }
                 Err(Error::Unavailable { .. }) if indexes.len() > 1 => return Ok(Round::NeedsRegrouping),
                 Err(error @ Error::Invalid { .. }) if indexes.len() > 1 => return Ok(Round::TooLarge(error)),
                 Err(error) => return Err(error),

@@ -197,7 +197,9 @@ mod tests {
                     let mut asked = lock(&asked);
                     asked.push(request);
                     if asked.len() == 3 {
-                        asked.drain(..).for_each(|request| request.send(request.reply(&Versions::own(7))));
+                        for request in asked.drain(..) {
+                            request.send(request.reply(&Versions::own(7)));
+                        }
                     }
                 }
                 _ => return Some(request),

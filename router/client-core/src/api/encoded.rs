@@ -140,7 +140,9 @@ impl Client {
         let timed = self.inner().timing.begin(Operation::Put, table);
         let results = timed.scope(pin!(self.caller().write_all(items, self.options()))).await;
         timed.end(results.iter().find(|result| result.is_err()).unwrap_or(&Ok(Written::default())));
-        results.iter().for_each(|result| self.inner().count(table, WRITES, result));
+        for result in &results {
+            self.inner().count(table, WRITES, result);
+        }
         results
     }
 

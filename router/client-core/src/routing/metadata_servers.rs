@@ -126,7 +126,9 @@ impl Servers {
         known.servers.iter().filter(|server| server.is_at(link)).for_each(|server| set(server, true));
         if known.servers.iter().all(Server::is_failed) {
             // All have failed. Try them all again, and refresh the list.
-            known.servers.iter().for_each(|server| set(server, false));
+            for server in &known.servers {
+                set(server, false);
+            }
             self.request_refresh();
         }
     }
@@ -243,7 +245,9 @@ impl Inner {
             // Each region's nodes may list their own standalone servers. Without a leader, the others may be unreachable.
             let local =
                 nodes.iter().position(|node| Some(&*node.zone) == zone && !self.links.is_suspected(node));
-            local.into_iter().for_each(|at| nodes[..=at].rotate_right(1));
+            if let Some(at) = local {
+                nodes[..=at].rotate_right(1);
+            }
         }
         for target in nodes.into_iter().take(NODES_ASKED_MAX) {
             let state = state_of(&self.links.link(&target)).await;

@@ -148,7 +148,9 @@ impl Inner {
     ) {
         if self.observed.is_some() {
             let tables: HashMap<TableId, &TableRow> = tables.map(|table| (table.id, table)).collect();
-            tables.values().for_each(|table| self.count(table, way, result));
+            for table in tables.values() {
+                self.count(table, way, result);
+            }
         }
     }
 }
@@ -232,7 +234,9 @@ mod tests {
         let cluster = Cluster::start().await;
         let client = reporting(&cluster).await;
         let observed = client.inner().observed.as_ref().unwrap();
-        (0..=IDLE_FLUSHES_MAX + 1).for_each(|_| observed.flush(0));
+        for _ in 0..=IDLE_FLUSHES_MAX + 1 {
+            observed.flush(0);
+        }
         assert!(observed.tables.load().is_empty());
         client.items("ships").update("Meteor").set("voyages", 2).await.unwrap();
         observed.flush(0);

@@ -187,7 +187,9 @@ impl Data {
         whole.written.0 += 1;
         let mut ended = whole.shards();
         let begins = whole.written;
-        ended.iter_mut().for_each(|shard| shard.ends = shard.ends.or(Some(whole.written)));
+        for shard in &mut ended {
+            shard.ends = shard.ends.or(Some(whole.written));
+        }
         let items = whole.items.split_off(&split.key);
         let table = whole.table.clone();
         let half = self.partitions.get_mut(&right.id).expect("it was added");

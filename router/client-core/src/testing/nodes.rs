@@ -112,7 +112,11 @@ impl Lane {
             let cut = decoder.push(chunk.bytes, |bytes| opened.push(frame::open(bytes)));
             let frames: Result<Vec<Frame>, FrameError> = cut.and_then(|()| opened.into_iter().collect());
             match frames {
-                Ok(frames) => frames.into_iter().for_each(|frame| self.take(frame)),
+                Ok(frames) => {
+                    for frame in frames {
+                        self.take(frame);
+                    }
+                }
                 Err(error) => return self.connection.close(1u32.into(), error.to_string().as_bytes()),
             }
         }

@@ -47,8 +47,12 @@ pub(crate) struct WakeList {
 
 impl WakeList {
     fn notify(&mut self) {
-        self.wakers.drain(..).for_each(Waker::wake);
-        self.inline_requests.drain(..).for_each(|(inline_request, outcome)| inline_request.settle(outcome));
+        for waker in self.wakers.drain(..) {
+            waker.wake();
+        }
+        for (inline_request, outcome) in self.inline_requests.drain(..) {
+            inline_request.settle(outcome);
+        }
     }
 }
 

@@ -132,7 +132,9 @@ async fn a_checkpoint_fails_only_for_another_table_or_if_unread_records_have_exp
     let behind = StreamStart::After(changes.checkpoint());
     sail(&ships, 1).await;
     changes.next().await.unwrap().unwrap();
-    cluster.data().partitions.values_mut().for_each(|partition| partition.expire_records());
+    for partition in cluster.data().partitions.values_mut() {
+        partition.expire_records();
+    }
     sail(&ships, 1).await;
     for start in [StreamStart::After(changes.checkpoint()), StreamStart::Oldest] {
         assert_eq!(

@@ -115,7 +115,9 @@ async fn a_client_is_used_from_several_threads_at_once() {
         })
         .collect();
     until(|| threads.iter().all(std::thread::JoinHandle::is_finished)).await;
-    threads.into_iter().for_each(|thread| thread.join().unwrap());
+    for thread in threads {
+        thread.join().unwrap();
+    }
     assert_eq!((cluster.seen(Kind::Put), client.statistics().connections), (800, 1));
 }
 

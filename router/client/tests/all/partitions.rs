@@ -81,6 +81,8 @@ async fn replicas_are_those_that_the_leader_names_or_else_those_that_the_catalog
         let partitions = client.admin().partitions().await.expect("the catalogue can be read");
         let of_table: Vec<_> = partitions.iter().filter(|partition| partition.table == "ships").collect();
         assert!(!of_table.is_empty());
-        of_table.iter().for_each(|partition| assert_eq!(summary(partition), expected));
+        for partition in &of_table {
+            assert_eq!(summary(partition), expected);
+        }
     }
 }

@@ -136,7 +136,9 @@ async fn a_token_costs_one_more_write() {
 async fn one_partition_takes_a_token_while_the_ledger_cannot_be_created() {
     let cluster = crate::fake::Cluster::start(1);
     cluster.add_table(&table_row(900, "other", None), 1);
-    (0..2).for_each(|_| cluster.next(Kind::MakeLedger, Action::Refuse(RefusalCode::Invalid)));
+    for _ in 0..2 {
+        cluster.next(Kind::MakeLedger, Action::Refuse(RefusalCode::Invalid));
+    }
     let client = cluster.client().await;
     put(&client, "other").await.unwrap();
     assert!(is_mismatch(client.transaction().put("other", item("a", 2)).named(7)).await);

@@ -132,10 +132,14 @@ async fn each_message_may_be_lost_before_or_after_it_has_arrived() {
         let writer = async || if kind == Kind::Update { cluster.client().await } else { client.clone() };
         // One put opens the next spare row, and one decides.
         let count = if kind == Kind::Put { 2 } else { 1 };
-        (0..count).for_each(|_| cluster.next(kind, Action::CloseConnection));
+        for _ in 0..count {
+            cluster.next(kind, Action::CloseConnection);
+        }
         put_all(&writer().await, 2 * value).await.unwrap();
         assert!(all_are(&client, 2 * value).await, "{kind:?}");
-        (0..count).for_each(|_| cluster.fail_next(request, Failure::LoseAnswer));
+        for _ in 0..count {
+            cluster.fail_next(request, Failure::LoseAnswer);
+        }
         put_all(&writer().await, 2 * value + 1).await.unwrap();
         assert!(all_are(&client, 2 * value + 1).await, "{kind:?}");
     }

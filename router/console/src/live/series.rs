@@ -53,7 +53,9 @@ impl Grid {
         }
         for step in &mut steps {
             let total: f32 = step.iter().map(|(_, weight)| weight).sum();
-            step.iter_mut().for_each(|(_, weight)| *weight /= total);
+            for (_, weight) in step.iter_mut() {
+                *weight /= total;
+            }
         }
         steps
     }
@@ -107,7 +109,9 @@ pub fn overview(history: &History, minutes: u32, now_ms: i64) -> Value {
     let mut cpu = SortedMap::new();
     for (source, track) in &history.summaries {
         for (at, step) in grid.spread(track).iter().enumerate().filter(|(_, step)| !step.is_empty()) {
-            step.iter().for_each(|(summary, weight)| points[at].add(summary, *weight));
+            for (summary, weight) in step {
+                points[at].add(summary, *weight);
+            }
             if let Source::Node(id, _) = source {
                 let shares =
                     step.iter().filter_map(|(summary, weight)| Some(summary.node.as_ref()?.cpu * weight));

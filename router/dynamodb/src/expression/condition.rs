@@ -63,7 +63,9 @@ fn not(parser: &mut Parser<'_>, out: &mut Condition) -> Result<(), Fault> {
         count += 1;
     }
     primary(parser, out)?;
-    (0..count).for_each(|_| out.combine(Logic::Not));
+    for _ in 0..count {
+        out.combine(Logic::Not);
+    }
     Ok(())
 }
 

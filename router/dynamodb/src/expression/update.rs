@@ -49,7 +49,9 @@ pub fn parse_update(source: &str, placeholders: &Placeholders) -> Result<Update,
         }
         let mut actions: Vec<&Action> = update.actions.iter().collect();
         actions.sort_by_key(|action| rank(action));
-        actions.iter().for_each(|action| check_section_operand(parser, action));
+        for action in &actions {
+            check_section_operand(parser, action);
+        }
         let targets: Vec<&Path> = actions.into_iter().map(Action::path).collect();
         if let Some(fault) = overlap(&targets) {
             parser.defer_in_clause(InClause::Other, fault);

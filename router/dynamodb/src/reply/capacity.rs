@@ -78,9 +78,13 @@ impl CapacityParts {
 
     pub fn add(&mut self, other: &CapacityParts) {
         self.table += other.table;
-        other.vector_bytes.iter().for_each(|(index, bytes)| add_to(&mut self.vector_bytes, index, *bytes));
+        for (index, bytes) in &other.vector_bytes {
+            add_to(&mut self.vector_bytes, index, *bytes);
+        }
         for (list, more) in [(&mut self.local, &other.local), (&mut self.global, &other.global)] {
-            more.iter().for_each(|(index, half_units)| add_to(list, index, *half_units));
+            for (index, half_units) in more {
+                add_to(list, index, *half_units);
+            }
         }
     }
 

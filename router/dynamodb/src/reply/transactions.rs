@@ -65,7 +65,9 @@ pub fn cancelled(mut reasons: Vec<Cancellation<'_>>) -> Result<ApiError, ItemErr
     // The service looks at the types of all keys before anything else, and stops at the first that is wrong.
     if let Some(first) = reasons.iter().position(|reason| matches!(reason, Cancellation::KeyType(_))) {
         let others = reasons.iter_mut().enumerate().filter(|(index, _)| *index != first);
-        others.for_each(|(_, reason)| *reason = Cancellation::None);
+        for (_, reason) in others {
+            *reason = Cancellation::None;
+        }
     }
     for reason in &reasons {
         if let Cancellation::EmptyIndexKey(text) = reason {

@@ -217,7 +217,9 @@ fn ticks(from_us: u64, to_us: u64) -> impl Iterator<Item = u64> {
 /// Sends five times the capacity.
 fn check_overload(operation: Operation, body: &str, cost: Cost, timeout_us: u64) {
     let admission = Admission::new();
-    (0..4).for_each(|_| admission.record(operation, body.as_bytes(), cost));
+    for _ in 0..4 {
+        admission.record(operation, body.as_bytes(), cost);
+    }
     let mut simulation = Simulation::new(&admission, operation, body, timeout_us);
     for now_us in ticks(0, LOAD_US) {
         simulation.arrive(now_us);
@@ -266,9 +268,9 @@ fn goodput_holds_if_a_proxy_hides_that_clients_give_up() {
     let body = r#"{"TableName":"ships"}"#;
     for (service_ticks, arrival_ticks) in [(3, 1), (6, 2), (5, 1), (30, 10)] {
         let admission = Admission::new();
-        (0..4).for_each(|_| {
+        for _ in 0..4 {
             admission.record(Scan, body.as_bytes(), Cost { bytes: 1 << 20, response_bytes: 0 })
-        });
+        }
         let mut simulation = Simulation::new(&admission, Scan, body, SECOND_US);
         (simulation.is_proxied, simulation.service_ticks) = (true, service_ticks);
         for now_us in ticks(0, 3 * LOAD_US) {
@@ -307,7 +309,9 @@ fn one_impatient_client_does_not_get_the_others_rejected() {
     let admission = Admission::new();
     let mut simulation = Simulation::new(&admission, PutItem, &body, 5 * SECOND_US);
     for now_us in ticks(0, LOAD_US) {
-        (simulation.in_flight()..100).for_each(|_| simulation.arrive(now_us));
+        for _ in simulation.in_flight()..100 {
+            simulation.arrive(now_us);
+        }
         simulation.advance(now_us);
         if now_us == LOAD_US / 2 {
             admission.queue(class_of(PutItem, body.as_bytes())).record_timeout(1_000, now_us);
@@ -348,7 +352,9 @@ fn a_fixed_number_of_writers_is_slowed_and_not_rejected() {
         let admission = Admission::new();
         let mut simulation = Simulation::new(&admission, PutItem, &body, 5 * SECOND_US);
         for now_us in ticks(0, LOAD_US) {
-            (simulation.in_flight()..writers).for_each(|_| simulation.arrive(now_us));
+            for _ in simulation.in_flight()..writers {
+                simulation.arrive(now_us);
+            }
             simulation.advance(now_us);
         }
         assert_eq!((simulation.succeeded, simulation.failed), (CAPACITY - 1, 0), "{writers} writers");

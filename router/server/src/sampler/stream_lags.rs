@@ -32,7 +32,9 @@ impl StreamLags {
     ) -> BTreeMap<String, u64> {
         if self.window_end.is_none_or(|end| now >= end) {
             self.window_end = Some(now + WINDOW);
-            self.tables.values_mut().for_each(|lag| lag.greatest_ms = [lag.greatest_ms[1], None]);
+            for lag in self.tables.values_mut() {
+                lag.greatest_ms = [lag.greatest_ms[1], None];
+            }
         }
         for (table, lag_ms) in observed_ms {
             let lag = self.tables.entry(table.clone()).or_insert_with(|| Lag {

@@ -17,7 +17,9 @@ const OTHER: &str = "invalid_request";
 
 /// Exports every series as 0, so that `rate` includes the first request.
 pub fn register() {
-    OUTCOMES.iter().for_each(|(outcome, _)| add(outcome, 0));
+    for (outcome, _) in &OUTCOMES {
+        add(outcome, 0);
+    }
 }
 
 pub fn count(error_code: Option<&str>) {

@@ -234,7 +234,9 @@ fn changes_are_written_as_dynamodb_writes_them() {
     let deleted = ItemChange { old: None, new: None, written_us: 7, ..put };
     let lines = |format| {
         let mut out = Vec::new();
-        [put, deleted].iter().for_each(|change| lines::write_change(&mut out, format, change));
+        for change in &[put, deleted] {
+            lines::write_change(&mut out, format, change);
+        }
         String::from_utf8(out).unwrap()
     };
     assert_eq!(
@@ -251,7 +253,9 @@ fn changes_are_written_as_dynamodb_writes_them() {
     );
     for format in [ExportFormat::Json, ExportFormat::Ion] {
         let (mut export, _) = begin(format, true);
-        [put, deleted].iter().for_each(|change| assert_eq!(export.add_change(change), None));
+        for change in &[put, deleted] {
+            assert_eq!(export.add_change(change), None);
+        }
         let about = ExportInfo { since: Some((1000, true)), ..ExportInfo::default() };
         let root = tempfile::tempdir().unwrap();
         write_all(root.path(), &export.finish(&about));

@@ -229,7 +229,9 @@ impl Selection {
             Kind::Other(_) | Kind::Hidden if rest == Kind::Unlisted => rest,
             kind => kind,
         });
-        unlisted.into_iter().for_each(|file| self.add(file, rest));
+        for file in unlisted {
+            self.add(file, rest);
+        }
         Ok(())
     }
 

@@ -173,7 +173,9 @@ mod tests {
     /// Lists one page, and ages the cache by a tick.
     fn page(lister: &Lister, root: &Path, after: &str) -> Vec<String> {
         let page = lister.page(root, "", after).unwrap();
-        lister.cache().iter_mut().for_each(|entries| Arc::get_mut(entries).unwrap().seen -= COARSE_TICK);
+        for entries in lister.cache().iter_mut() {
+            Arc::get_mut(entries).unwrap().seen -= COARSE_TICK;
+        }
         page.objects.into_iter().map(|object| object.name).collect()
     }
 

@@ -74,8 +74,9 @@ pub async fn clean_up_orphans<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigu
         refused = drop_all(reconfigurator, refused).await;
         let next = reconfigurator.shard.in_turn(turn, CHECKS_PER_ROUND);
         turn = next.last().filter(|_| next.len() == CHECKS_PER_ROUND).map(|last| last.row().id);
-        next.iter()
-            .for_each(|partition| lagging_followers.observe(partition, reconfigurator.runtime.now_ns()));
+        for partition in &next {
+            lagging_followers.observe(partition, reconfigurator.runtime.now_ns());
+        }
         let to_check = due_for_check(&reconfigurator.shard, next);
         let checks = to_check.iter().map(|partition| refresh_membership(reconfigurator, partition));
         for (partition, is_deserted) in to_check.iter().zip(at_most(ORPHANS_AT_ONCE, checks).await) {

@@ -616,7 +616,9 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     fn set_stage(&self, id: PartitionId, number: u64, stage: &'static str) {
         let mut in_flight = self.in_flight.borrow_mut();
         let present = in_flight.get_mut(&id).filter(|present| present.number == number);
-        present.into_iter().for_each(|present| present.stage = stage);
+        if let Some(present) = present {
+            present.stage = stage;
+        }
     }
 
     fn set_created(&self, id: PartitionId, number: u64, descriptors: &[ReplicaDescriptor]) {

@@ -105,8 +105,12 @@ impl CatalogueView {
             self.changed_tables.extend(versions.iter().flatten().map(|row| row.id));
         }
         let [before, after] = versions.map(|row| row?.preferred_zone(|_| true));
-        before.and_then(|zone| self.leader_zones.get_mut(zone)).into_iter().for_each(|count| *count -= 1);
-        after.into_iter().for_each(|zone| *self.leader_zones.entry(zone.to_owned()).or_default() += 1);
+        if let Some(count) = before.and_then(|zone| self.leader_zones.get_mut(zone)) {
+            *count -= 1;
+        }
+        if let Some(zone) = after {
+            *self.leader_zones.entry(zone.to_owned()).or_default() += 1;
+        }
         self.leader_zones.retain(|_, count| *count > 0);
         self.leader_zone_changes += u64::from(before != after);
         if let Some(row) = row {

@@ -295,7 +295,9 @@ impl HealthController<'_> {
         let listed = view.ids(Subset::Node(node));
         for &id in listed.iter().chain(inputs.members.keys().filter(|id| !listed.contains(id))) {
             self.runtime.yield_if_due().await;
-            self.tally(&view, &inputs, id).iter().for_each(|tally| totals.add(tally, 1));
+            if let Some(tally) = self.tally(&view, &inputs, id) {
+                totals.add(&tally, 1);
+            }
         }
         Ok(totals.on_node(node))
     }

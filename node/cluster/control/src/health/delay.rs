@@ -36,7 +36,9 @@ mod tests {
     fn lag_grows_while_a_follower_stalls_and_ends_when_it_catches_up() {
         let mut times = ChosenTimes::default();
         let second_ns = 1_000_000_000;
-        (1..=1000).for_each(|second| times.record(Slot(second * 10), Slot(5), second * second_ns));
+        for second in 1..=1000 {
+            times.record(Slot(second * 10), Slot(5), second * second_ns);
+        }
         assert!(times.0.len() <= POINTS_MAX);
         let lags = [5, 9985, 9995, 10_000].map(|durable| times.lag_ms(Slot(durable), 1000 * second_ns));
         assert_eq!(lags, [999_000, 1000, 0, 0]);

@@ -183,7 +183,9 @@ impl Monitor {
     }
 
     fn add_jobs(&mut self, failing: &[JobFailure], now_ns: u64, sample: &mut Sample) {
-        failing.iter().for_each(|failure| sample.job_counts[failure.job as usize] += 1);
+        for failure in failing {
+            sample.job_counts[failure.job as usize] += 1;
+        }
         for JobFailure { job, partition, age, attempts, error } in failing {
             let due_ns = &mut self.log_due_ns[*job as usize];
             if now_ns >= *due_ns {

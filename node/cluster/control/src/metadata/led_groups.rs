@@ -199,7 +199,9 @@ mod tests {
         let reported = PartitionLocation { word: later(2), ..state.groups[&id].reported.clone() };
         state.put(ShardId(1), reported);
         assert!(!state.is_new(ShardId(0), later(1)));
-        (7..=9).for_each(|id| state.forget(ShardId(0), PartitionId(id)));
+        for id in 7..=9 {
+            state.forget(ShardId(0), PartitionId(id));
+        }
         assert_eq!(state.groups.keys().copied().collect::<Vec<_>>(), [id]);
         assert_eq!(state.changes.len(), 1);
     }

@@ -48,7 +48,9 @@ impl Copysets {
         copysets.sets = builder::build(topology, by_groups.values().flatten(), slices).await;
         for (index, set) in copysets.sets.iter().enumerate() {
             slices.yield_if_due().await;
-            set.iter().for_each(|&core| copysets.by_core.entry(core).or_default().push(index));
+            for &core in set {
+                copysets.by_core.entry(core).or_default().push(index);
+            }
         }
         copysets
     }

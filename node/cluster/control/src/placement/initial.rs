@@ -201,7 +201,9 @@ fn on_copysets(
             .min_by(|one, other| load(one).total_cmp(&load(other)).then(tie(one).cmp(&tie(other))))?;
         let mut chosen = [leader, second, third];
         chosen[1..].sort_indirect_by_key(|&at| hosts[at].rank);
-        chosen.iter().for_each(|&at| hosts[at].copies += 1.0);
+        for &at in &chosen {
+            hosts[at].copies += 1.0;
+        }
         Some(descriptors(hosts, &chosen))
     };
     (0..count).map(group).collect()

@@ -155,7 +155,9 @@ impl Planner<'_> {
         if nodes.iter().any(|&node| is_at_limit(&self.ledger.accounts[node])) {
             return None;
         }
-        nodes.iter().for_each(|&node| self.ledger.accounts[node].leads_changed += 1);
+        for &node in &nodes {
+            self.ledger.accounts[node].leads_changed += 1;
+        }
         let share = lead_shares(&self.ledger.weight(group.view));
         self.ledger.leads.take(nodes[0], &share);
         self.ledger.leads.add(nodes[1], &share);

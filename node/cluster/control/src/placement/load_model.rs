@@ -121,7 +121,9 @@ mod tests {
     fn load_moves_from_the_fuller_node_until_both_are_even() {
         let mut scales = pair();
         let copy = [0.05; KINDS];
-        (0..20).for_each(|_| scales.add(0, &copy));
+        for _ in 0..20 {
+            scales.add(0, &copy);
+        }
         let mut moves = 0;
         while scales.gain(0, 1, &copy).is_some() {
             scales.take(0, &copy);

@@ -152,10 +152,12 @@ impl Planner<'_> {
     fn move_group(&mut self, group: &Group<'_>, to: &[Core; REPLICAS], preferred: &mut LoadModel) -> Step {
         let from = cores_of(group);
         let load = self.ledger.weight(group.view);
-        self.node_in(&from, group.leader_zone)
-            .into_iter()
-            .for_each(|node| preferred.take(node, &load.shares));
-        self.node_in(to, group.leader_zone).into_iter().for_each(|node| preferred.add(node, &load.shares));
+        if let Some(node) = self.node_in(&from, group.leader_zone) {
+            preferred.take(node, &load.shares);
+        }
+        if let Some(node) = self.node_in(to, group.leader_zone) {
+            preferred.add(node, &load.shares);
+        }
         // A replica stays in its zone if the copyset has it, so no two members share a zone in between.
         let zone = |core: &Core| Some(self.ledger.accounts[core.0].zone);
         let mut in_new_zones = to.iter().filter(|core| self.node_in(&from, zone(core)).is_none());

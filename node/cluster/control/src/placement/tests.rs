@@ -90,7 +90,9 @@ fn a_flapping_node_does_not_delay_a_rebuild_forever() {
     world.add_log_replicas();
     world.set_status(3, UP);
     assert!(copying(&world.settle()).is_empty(), "it has just come up");
-    world.view.groups.iter_mut().for_each(|group| group.is_overdue = group.former.is_some());
+    for group in &mut world.view.groups {
+        group.is_overdue = group.former.is_some();
+    }
     let steps = copying(&world.settle());
     assert!(steps.iter().flat_map(Step::new_shards).all(|place| place.node == NodeId(6)), "{steps:?}");
     assert_eq!(steps.len(), lost);
@@ -103,9 +105,13 @@ fn a_recently_lost_replica_is_awaited_regardless_of_uptime() {
     world.add_log_replicas();
     // It was only briefly unreachable, so its row does not show it.
     (world.view.nodes[2].status, world.view.nodes[2].since_ms) = (UP, 0);
-    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = group.former.is_some());
+    for group in &mut world.view.groups {
+        group.is_recent_loss = group.former.is_some();
+    }
     assert!(copying(&world.settle()).is_empty());
-    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = false);
+    for group in &mut world.view.groups {
+        group.is_recent_loss = false;
+    }
     assert!(!copying(&world.plan().steps).is_empty());
 }
 
@@ -118,7 +124,9 @@ fn a_replica_evicted_by_its_log_replica_is_not_awaited() {
     world.set_status(3, UP);
     world.set_status(6, DOWN);
     world.add_log_replicas();
-    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = group.former.is_some());
+    for group in &mut world.view.groups {
+        group.is_recent_loss = group.former.is_some();
+    }
     assert!(copying(&world.settle()).is_empty(), "node 6 may be back in a moment");
     world.set_status(6, UP);
     let steps = copying(&world.settle());
@@ -132,7 +140,9 @@ fn nothing_moves_to_a_node_that_awaits_its_replicas() {
     world.set_status(3, DOWN);
     world.add_log_replicas();
     (world.view.nodes[2].status, world.view.nodes[2].since_ms) = (UP, 0);
-    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = group.former.is_some());
+    for group in &mut world.view.groups {
+        group.is_recent_loss = group.former.is_some();
+    }
     world.plan();
     // The zone's other node still holds orphaned replicas.
     world.view.nodes[5].shards[0].partitions += 100;
@@ -148,7 +158,9 @@ fn a_log_replica_of_unknown_state_waits_for_its_zone() {
     let mut world = six_nodes();
     world.set_status(3, DOWN);
     world.add_log_replicas();
-    world.view.groups.iter_mut().for_each(|group| group.former = None);
+    for group in &mut world.view.groups {
+        group.former = None;
+    }
     assert!(copying(&world.settle()).is_empty());
     world.pass(world.limits.replace_after_ms);
     assert!(!copying(&world.settle()).is_empty());
@@ -161,13 +173,17 @@ fn a_replica_of_unknown_state_is_awaited_unless_its_zone_lost_a_node() {
     world.set_status(3, DOWN);
     world.add_log_replicas();
     // A new catalogue leader takes over and finds log replicas.
-    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = group.former.take().is_some());
+    for group in &mut world.view.groups {
+        group.is_recent_loss = group.former.take().is_some();
+    }
     world.set_status(3, NodeStatus::Gone);
     assert!(!copying(&world.plan().steps).is_empty());
     (world.view.nodes[2].status, world.view.nodes[2].since_ms) = (UP, 0);
     let steps = copying(&world.settle());
     assert!(steps.is_empty(), "it was silent for a moment only: {steps:?}");
-    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = false);
+    for group in &mut world.view.groups {
+        group.is_recent_loss = false;
+    }
     assert!(!copying(&world.plan().steps).is_empty());
 }
 
@@ -212,7 +228,7 @@ fn a_partial_view_identifies_heavily_loaded_nodes() {
     world.view.groups.retain(is_seen);
     world.view.is_partial = true;
     assert_eq!(plan(&world.view, &world.limits), Plan::default());
-    for load in world.view.nodes[5].shards.iter_mut() {
+    for load in &mut world.view.nodes[5].shards {
         (load.partitions, load.used_bytes, load.leaders) = (load.partitions / 2, load.used_bytes / 2, 0);
     }
     let steps = copying(&plan(&world.view, &world.limits).steps);
@@ -398,7 +414,9 @@ fn an_unrepairable_group_blocks_no_other() {
         descriptor.place.node = NodeId(node);
     }
     world.view.groups.push(group);
-    [one, other].into_iter().for_each(|node| world.set_status(node, NodeStatus::Gone));
+    for node in [one, other] {
+        world.set_status(node, NodeStatus::Gone);
+    }
     let new = world.join("a");
     world.pass(world.limits.replace_after_ms);
     assert_eq!(world.plan().waiting.len(), 1, "most of its members are gone");
@@ -534,7 +552,9 @@ fn random_clusters_heal_after_any_faults() {
                 world.add_log_replicas();
             }
             let steps = world.plan().steps;
-            steps.iter().for_each(|step| world.execute(step));
+            for step in &steps {
+                world.execute(step);
+            }
         }
         for id in 1..=world.view.nodes.len() as u32 {
             if world.node_status(id) == DOWN {
@@ -563,7 +583,9 @@ fn a_node_receiving_many_snapshots_sheds_leaders_within_limits() {
         }
         world.pass(world.limits.replace_after_ms);
         for _ in 0..8 {
-            world.plan().steps.iter().for_each(|step| world.execute(step));
+            for step in &world.plan().steps {
+                world.execute(step);
+            }
         }
         assert_eq!(world.leads_on(6) == 0, is_relieved, "{zones} nodes a zone, {lost:?} lost");
         world.settle();

@@ -99,7 +99,9 @@ impl ReplicaController<'_> {
         let now_ms = self.control.now_ms();
         let TableRow { name, schema, mut features, .. } = template::of_table(&row.descriptor.template);
         features.stream = features.stream.map(|stream| Stream { made_ms: now_ms, ..stream });
-        features.global.iter_mut().for_each(|index| index.status = IndexStatus::Backfilling);
+        for index in &mut features.global {
+            index.status = IndexStatus::Backfilling;
+        }
         let (throughput, settings) = template::local_settings(row);
         let settings = TableSettings::new(settings);
         let mut table = TableRow { features, settings, ..new_table(name, schema, throughput, now_ms) };

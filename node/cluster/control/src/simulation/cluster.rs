@@ -142,7 +142,9 @@ impl Cluster {
 
     /// Stops nodes. Their groups elect other leaders at once.
     pub fn stop(&mut self, nodes: &[NodeId]) {
-        nodes.iter().for_each(|id| self.nodes[id.0 as usize - 1].is_running = false);
+        for id in nodes {
+            self.nodes[id.0 as usize - 1].is_running = false;
+        }
         for id in (0..=self.shape.partitions).map(PartitionId) {
             let group = self.group(id);
             if !group.members.iter().all(|member| self.runs(member.place)) {
@@ -258,9 +260,9 @@ impl Cluster {
         if a == b || b == c || a == c {
             self.violation.get_or_insert_with(|| format!("partition {id} had two members in one zone"));
         }
-        members
-            .iter()
-            .for_each(|one| self.shard(one.place).replicas += u32::from(one.kind == MemberKind::Storage));
+        for one in &members {
+            self.shard(one.place).replicas += u32::from(one.kind == MemberKind::Storage);
+        }
         let is_degraded = !members.iter().all(|member| self.runs(member.place));
         let shard = self.shard(members[leader].place);
         shard.led.insert(id);
@@ -270,9 +272,9 @@ impl Cluster {
 
     fn update(&mut self, id: PartitionId, new: Group) {
         let Group { members, leader, .. } = std::mem::replace(&mut self.groups[id.0 as usize], new);
-        members
-            .iter()
-            .for_each(|one| self.shard(one.place).replicas -= u32::from(one.kind == MemberKind::Storage));
+        for one in &members {
+            self.shard(one.place).replicas -= u32::from(one.kind == MemberKind::Storage);
+        }
         let Shard { led, changed, degraded, .. } = self.shard(members[leader].place);
         for set in [led, changed, degraded] {
             set.remove(&id);

@@ -184,7 +184,9 @@ impl CatalogueReplica for Host {
     ) -> Fallible<'a, ()> {
         Box::pin(async move {
             self.clock.sleep(WRITE_LATENCY).await;
-            changes.iter().for_each(|(key, row)| self.apply(key, row.as_deref()));
+            for (key, row) in changes {
+                self.apply(key, row.as_deref());
+            }
             on_proposed();
             Ok(())
         })

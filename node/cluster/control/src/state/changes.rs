@@ -47,6 +47,8 @@ impl Changes {
 
     /// Requests cancellation of a group's current operation.
     pub(crate) fn stop(&self, id: PartitionId) {
-        self.0.borrow().get(&id).into_iter().for_each(|busy| busy.is_cancelled.set(true));
+        if let Some(busy) = self.0.borrow().get(&id) {
+            busy.is_cancelled.set(true);
+        }
     }
 }

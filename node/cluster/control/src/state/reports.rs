@@ -138,7 +138,9 @@ impl Reports {
     /// Starts a catalogue tenure with these nodes.
     pub(crate) fn begin(&self, tenure: Tenure, rows: Vec<NodeRow>, now_ns: u64) {
         let mut state = State { tenure: Some(tenure), since_ns: now_ns, ..State::default() };
-        rows.into_iter().for_each(|row| state.record(row));
+        for row in rows {
+            state.record(row);
+        }
         *self.0.borrow_mut() = state;
     }
 
@@ -188,7 +190,9 @@ impl Reports {
     /// Records a group's new leader, whose own report may come much later.
     pub(crate) fn record_leader(&self, id: PartitionId, leader: MemberId) {
         let groups = &mut self.0.borrow_mut().groups;
-        groups.get_mut(&id).into_iter().for_each(|group| group.leader = leader);
+        if let Some(group) = groups.get_mut(&id) {
+            group.leader = leader;
+        }
     }
 
     /// Removes one of the groups reported for the first time.
@@ -468,7 +472,9 @@ mod tests {
         let reports = Reports::default();
         reports.begin(TENURE, vec![row(1, NodeStatus::Up)], 0);
         assert!(!reports.is_silent(NodeId(1), 9 * SECOND));
-        (0..2).for_each(|shard| reports.on_report(&report(1, shard, Vec::new()), SECOND));
+        for shard in 0..2 {
+            reports.on_report(&report(1, shard, Vec::new()), SECOND);
+        }
         assert!(!reports.is_silent(NodeId(1), 2 * SECOND));
         assert!(reports.is_silent(NodeId(1), 3 * SECOND));
     }

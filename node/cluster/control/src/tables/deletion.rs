@@ -130,7 +130,9 @@ impl CleanupController<'_> {
     ) -> Result<(Vec<PartitionRow>, Vec<GroupGuard>), StepError> {
         let mut holds = Vec::with_capacity(rows.len());
         // All at once: each may take a moment to end.
-        rows.iter().for_each(|row| self.control.changes.stop(row.id));
+        for row in &rows {
+            self.control.changes.stop(row.id);
+        }
         for row in &mut rows {
             let Some(hold) = self.control.groups().hold(row.id, None) else {
                 return Err(waiting(row, "its membership is changing"));

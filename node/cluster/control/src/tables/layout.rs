@@ -125,6 +125,8 @@ impl TableController<'_> {
 /// Points one of a table's indexes at a different hidden table.
 fn with_other_id(mut table: TableRow, former: TableId, id: TableId) -> TableRow {
     let index = table.features.global.iter_mut().find(|index| index.table == former);
-    index.into_iter().for_each(|index| index.table = id);
+    if let Some(index) = index {
+        index.table = id;
+    }
     table
 }

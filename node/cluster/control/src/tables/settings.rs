@@ -76,7 +76,9 @@ impl TableController<'_> {
         let ended = at_most(TABLES_AT_ONCE, sends).await;
         // One blocked table delays no other.
         let waiting = tables.iter().zip(ended).filter(|(_, ended)| ended.is_err());
-        waiting.for_each(|(table, _)| drop(self.propagate_settings_in_background(tenure, table)));
+        for (table, _) in waiting {
+            drop(self.propagate_settings_in_background(tenure, table));
+        }
         Ok(())
     }
 

@@ -55,7 +55,9 @@ impl List {
 
     fn remove(&mut self, map: &mut Map, is_over: impl Fn(&ModelEntry) -> bool) {
         let over = self.partitions.extract_if(.., |listed| is_over(listed));
-        over.for_each(|listed| map.remove(&partition_key(PartitionId(listed.id))));
+        for listed in over {
+            map.remove(&partition_key(PartitionId(listed.id)));
+        }
     }
 
     /// Applies an event to the list and the map.

@@ -25,7 +25,9 @@ pub fn vote(partition: u64, slot: u64) -> GroupMessage {
 
 fn frame_of(messages: &[GroupMessage]) -> Frame {
     let mut batcher = Batcher::default();
-    messages.iter().for_each(|message| assert!(batcher.push(message)));
+    for message in messages {
+        assert!(batcher.push(message));
+    }
     frame::open(batcher.take(0).unwrap()).unwrap()
 }
 

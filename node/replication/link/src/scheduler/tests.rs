@@ -47,7 +47,9 @@ fn drain(link: &mut Scheduler) -> Vec<(u64, u64)> {
                 }
                 Part::Bulk(bytes) => bulk.push(bytes, |bytes| whole = frame::open(bytes).ok()).unwrap(),
             }
-            whole.iter().for_each(|frame| decode_frame(frame, &mut arrived).unwrap());
+            if let Some(frame) = &whole {
+                decode_frame(frame, &mut arrived).unwrap();
+            }
         }
         link.window.ack(incoming.due_ack().unwrap_or(0), 0);
     }

@@ -34,7 +34,9 @@ fn streams_since(features: &TableFeatures) -> Option<u64> {
 }
 
 pub(super) fn end_shards(head: &mut Head, slot: Slot) {
-    head.shards.iter_mut().for_each(|shard| shard.ends = shard.ends.or(Some(slot)));
+    for shard in &mut head.shards {
+        shard.ends = shard.ends.or(Some(slot));
+    }
 }
 
 fn open_shard(head: &Head) -> Option<StreamShard> {
@@ -194,7 +196,9 @@ mod tests {
         let head = updated(None, &own(), &TableFeatures::default(), &first, stamp(3)).unwrap();
         assert_eq!(walks(&head), [(9, &[10][..]), (0, &[10][..])]);
         let mut later = head.clone();
-        later.walks.iter_mut().for_each(|walk| walk.from = vec![12]);
+        for walk in &mut later.walks {
+            walk.from = vec![12];
+        }
         assert_eq!(updated(Some(later.clone()), &own(), &first, &first, stamp(4)), Some(later.clone()));
 
         let next = table_features(&[8], None, Some("b"));

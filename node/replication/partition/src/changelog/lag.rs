@@ -168,7 +168,9 @@ mod tests {
         lag.grow(Slot(1), LAG_BYTES_MAX, 0);
         lag.track(INDEXES.into_iter());
         assert_eq!(lagging(&lag, 0), None, "that was before");
-        (1..=64).for_each(|slot| lag.grow(Slot(slot), STEP_BYTES, 0));
+        for slot in 1..=64 {
+            lag.grow(Slot(slot), STEP_BYTES, 0);
+        }
         lag.advance(INDEXES[0], Slot(64), 0);
         assert_eq!(lagging(&lag, 0), Some(INDEXES[1]));
         lag.advance(INDEXES[1], Slot(1), 0);
@@ -188,7 +190,9 @@ mod tests {
         lag.grow(Slot(2), 1, LAG_NS_MAX);
         assert_eq!(lagging(&lag, 2 * LAG_NS_MAX - 1), None);
         assert_eq!(lagging(&lag, 2 * LAG_NS_MAX), Some(INDEXES[0]));
-        INDEXES.into_iter().for_each(|index| lag.advance(index, Slot(2), 0));
+        for index in INDEXES {
+            lag.advance(index, Slot(2), 0);
+        }
         assert_eq!(lagging(&lag, 2 * LAG_NS_MAX), None);
     }
 
@@ -213,9 +217,13 @@ mod tests {
     fn lag_tracking_of_a_stalled_index_is_bounded() {
         let mut lag = Lag::default();
         lag.track(INDEXES.into_iter());
-        (1..=1000).for_each(|slot| lag.grow(Slot(slot), STEP_BYTES, 0));
+        for slot in 1..=1000 {
+            lag.grow(Slot(slot), STEP_BYTES, 0);
+        }
         assert_eq!(lag.steps.len(), STEPS_MAX);
-        INDEXES.into_iter().for_each(|index| lag.advance(index, Slot(1000), 0));
+        for index in INDEXES {
+            lag.advance(index, Slot(1000), 0);
+        }
         assert!(lag.steps.is_empty());
         assert_eq!(lagging(&lag, u64::MAX), None, "they lack nothing any more");
     }

@@ -26,7 +26,9 @@ impl ClusterClock {
     pub(crate) async fn verify(&self, runtime: &impl Runtime) {
         let verified = async {
             while self.is_unverified() {
-                self.monitor.take().into_iter().for_each(|monitor| monitor.wake());
+                if let Some(monitor) = self.monitor.take() {
+                    monitor.wake();
+                }
                 runtime.sleep(VERIFY_RETRY).await;
             }
         };

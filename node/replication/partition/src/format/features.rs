@@ -221,8 +221,9 @@ pub(crate) mod tests {
             let mut to = Writer::default();
             features.write(&mut to);
             assert_eq!(FeatureState::read(&mut Reader::new(&to.bytes)), Some(features));
-            (1..to.bytes.len())
-                .for_each(|end| assert_eq!(FeatureState::read(&mut Reader::new(&to.bytes[..end])), None));
+            for end in 1..to.bytes.len() {
+                assert_eq!(FeatureState::read(&mut Reader::new(&to.bytes[..end])), None);
+            }
         }
         assert_eq!(FeatureState::read(&mut Reader::new(&[])), Some(FeatureState::default()));
     }

@@ -147,7 +147,9 @@ mod tests {
         machine.ticks += 5_000 * 1000 * 2_900;
         assert!(machine.agrees_after(30 * MS, 2_900), "without a rate, a third pause goes unnoticed");
         assert!(machine.clocks.is_recalibrating(), "so the clocks vouch for no lease");
-        (0..60).for_each(|_| _ = machine.agrees_after(10 * MS, 2_900));
+        for _ in 0..60 {
+            _ = machine.agrees_after(10 * MS, 2_900);
+        }
         assert!(!machine.clocks.is_recalibrating());
     }
 

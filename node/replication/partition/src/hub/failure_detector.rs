@@ -189,7 +189,9 @@ impl FailureDetector {
             return;
         }
         let stalled_ns = self.stalled_ns(now);
-        self.others.iter_mut().for_each(|other| other.discount_stall(now, stalled_ns));
+        for other in &mut self.others {
+            other.discount_stall(now, stalled_ns);
+        }
         let kept = (2 * self.round_trip_ns).div_ceil(self.period_ns) as usize;
         self.chosen.drain(..self.chosen.len().saturating_sub(kept));
         self.chosen.push_back(chosen);
@@ -367,13 +369,17 @@ mod tests {
     fn a_core_to_which_most_others_seem_degraded_is_degraded_itself() {
         let mut now = Time(SECOND);
         let mut detector = FailureDetector::new(now, PERIOD_NS);
-        (0..4).for_each(|_| detector.add_peer(now));
+        for _ in 0..4 {
+            detector.add_peer(now);
+        }
         // Some of the cores are behind in every round for half a minute.
         let mut rounds = |lagging: &[usize]| {
             let lagging = lagging.iter().copied().map(Some).collect();
             for _ in 0..150 {
                 now = now.after(PERIOD_NS);
-                (0..4).for_each(|core| detector.heartbeat(core, now));
+                for core in 0..4 {
+                    detector.heartbeat(core, now);
+                }
                 detector.end_round(now, &lagging, HashMap::new());
             }
             let degraded = [None, Some(0), Some(1), Some(2)].map(|core| detector.is_degraded(core, now));

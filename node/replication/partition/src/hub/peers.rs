@@ -210,7 +210,9 @@ impl<R: Runtime> Peers<R> {
     pub fn check_confirmations(&self) {
         let now = self.now();
         let count = self.confirmations.borrow_mut().begin_check(now);
-        (0..count).for_each(|core| self.advance_confirmations(core, now));
+        for core in 0..count {
+            self.advance_confirmations(core, now);
+        }
     }
 
     fn advance_confirmations(&self, core: usize, now: Time) {
@@ -508,7 +510,9 @@ impl<R: Runtime> Peers<R> {
             return;
         }
         self.full_disks.borrow_mut().record(None, report, self.now());
-        self.recipients().into_iter().for_each(|(_, address)| self.send_disk_report(address, report));
+        for (_, address) in self.recipients() {
+            self.send_disk_report(address, report);
+        }
     }
 
     /// Precedes each heartbeat, so that a peer that has just started knows of a full disk before it can lead.
@@ -578,14 +582,16 @@ impl<R: Runtime> Peers<R> {
 
     /// Sends any due stale-disk messages to all peers. `end` is the local WAL position.
     pub fn send_wal_reports(&self, end: Option<LogEnd>) {
-        self.recipients().into_iter().for_each(|(core, address)| self.send_wal_report(core, address, end));
+        for (core, address) in self.recipients() {
+            self.send_wal_report(core, address, end);
+        }
     }
 
     fn send_wal_report(&self, core: usize, to: ShardAddr, end: Option<LogEnd>) {
         let wal_report = self.witness.borrow_mut().wal_report(core, self.now(), end);
-        wal_report
-            .into_iter()
-            .for_each(|wal_report| self.config.outbox.send(to, CoreMessage::Log(wal_report)));
+        if let Some(wal_report) = wal_report {
+            self.config.outbox.send(to, CoreMessage::Log(wal_report));
+        }
     }
 
     /// Handles a stale-disk message. `holds` returns whether the local WAL has reached a position.
@@ -605,7 +611,9 @@ impl<R: Runtime> Peers<R> {
                 None
             }
         };
-        reply.into_iter().for_each(|reply| self.config.outbox.send(from, CoreMessage::Log(reply)));
+        if let Some(reply) = reply {
+            self.config.outbox.send(from, CoreMessage::Log(reply));
+        }
     }
 
     /// Whether a peer, or this core, is degraded.

@@ -99,7 +99,9 @@ impl GroupRegistry {
     pub fn notify(&mut self, id: PartitionId) {
         self.listeners.retain(|listener| {
             let news = listener.upgrade();
-            news.iter().for_each(|news| news.borrow_mut().extend([id]));
+            if let Some(news) = &news {
+                news.borrow_mut().extend([id]);
+            }
             news.is_some()
         });
     }
@@ -212,7 +214,9 @@ mod tests {
     #[test]
     fn groups_are_found_by_the_cores_that_they_are_shared_with() {
         let mut registry = GroupRegistry::default();
-        (0..2).for_each(|_| registry.add_peer());
+        for _ in 0..2 {
+            registry.add_peer();
+        }
         for (core, id) in [(0, 1), (0, 2), (1, 2), (1, 2), (1, 3)] {
             registry.share(core, PartitionId(id));
         }

@@ -51,7 +51,9 @@ impl Suspects {
         let behind = self.groups.range((Excluded(self.cursor), Unbounded));
         let others = behind.chain(self.groups.range(..=self.cursor)).filter(|id| !next.contains(id));
         let mut others: Vec<PartitionId> = others.take(most - next.len()).copied().collect();
-        others.last().into_iter().for_each(|last| self.cursor = *last);
+        if let Some(last) = others.last() {
+            self.cursor = *last;
+        }
         others.sort_indirect();
         next.append(&mut others);
         next
@@ -82,7 +84,9 @@ mod tests {
         assert!(next(&mut suspects, &[], 99).is_empty(), "no core fails");
         suspects.track(BTreeSet::from([0]), led_on);
         assert_eq!(next(&mut suspects, &[], 99), [0, 2, 4, 6, 8]);
-        (0..9).for_each(|id| suspects.clear(PartitionId(id)));
+        for id in 0..9 {
+            suspects.clear(PartitionId(id));
+        }
         suspects.track(BTreeSet::from([0]), led_on);
         suspects.add(PartitionId(3));
         assert_eq!(next(&mut suspects, &[], 99), [3], "the others were looked at before");

@@ -62,7 +62,9 @@ impl Timers {
     /// Moves a group's deadline from `before` to `at`.
     pub fn set_deadline(&self, id: PartitionId, before: Option<Time>, at: Option<Time>) {
         self.deadlines.borrow_mut().set(id, before, at);
-        at.into_iter().for_each(|at| self.wake_by(at));
+        if let Some(at) = at {
+            self.wake_by(at);
+        }
     }
 
     /// A batch of groups whose deadlines have passed.
@@ -73,7 +75,9 @@ impl Timers {
     /// Like [`Timers::set_deadline`], for a group's next consistency point.
     pub fn set_check(&self, id: PartitionId, before: Option<Time>, at: Option<Time>) {
         self.checks.borrow_mut().set(id, before, at);
-        at.into_iter().for_each(|at| self.wake_by(at));
+        if let Some(at) = at {
+            self.wake_by(at);
+        }
     }
 
     /// A batch of groups whose consistency points are due.

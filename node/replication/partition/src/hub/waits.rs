@@ -138,7 +138,9 @@ mod tests {
         }
         let wal_ns = |proposed_ns| waits.wal_ns(proposed_ns, proposed_ns, 1_000);
         assert_eq!([10, 15, 20, 30, 40].map(wal_ns), [40, 285, 280, 470, 960]);
-        (0..WAL_WRITES_MAX as u64).for_each(|more| waits.record_durable(600 + more, 900));
+        for more in 0..WAL_WRITES_MAX as u64 {
+            waits.record_durable(600 + more, 900);
+        }
         assert_eq!(wal_ns(15), 0, "so many later writes have completed that it waited for the quorum");
     }
 }

@@ -216,7 +216,9 @@ mod tests {
     #[test]
     fn a_core_with_a_stale_disk_sends_nothing() {
         let mut witness = Witness::new(7, false, &[]);
-        [2, 3].map(address).into_iter().for_each(|address| witness.add_peer(address));
+        for address in [2, 3].map(address) {
+            witness.add_peer(address);
+        }
         assert!(witness.compare(0, 7, true) && !witness.compare(1, 7, false));
         assert_eq!(witness.newer_at(), Some(address(3)));
         assert!(!witness.may_send_to(0) && !witness.may_send_to(1));

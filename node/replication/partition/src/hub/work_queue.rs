@@ -22,7 +22,9 @@ impl WorkQueue {
     /// Enqueues a partition.
     pub fn add(&self, id: PartitionId) {
         self.waiting.borrow_mut().insert(id);
-        self.waker.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
     }
 }
 

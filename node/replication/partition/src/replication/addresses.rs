@@ -114,7 +114,9 @@ impl MemberAddresses {
     /// Marks a member as damaged until the given time.
     pub fn mark_damaged(&mut self, member: MemberId, until: Time) {
         let known = self.known.iter_mut().find(|known| known.member == member);
-        known.into_iter().for_each(|known| known.damaged_until = until);
+        if let Some(known) = known {
+            known.damaged_until = until;
+        }
     }
 
     /// The highest chosen slot sent to a member.
@@ -124,7 +126,9 @@ impl MemberAddresses {
 
     pub(super) fn set_chosen_sent(&mut self, member: MemberId, chosen: Slot) {
         let known = self.known.iter_mut().find(|known| known.member == member);
-        known.into_iter().for_each(|known| known.chosen_sent = known.chosen_sent.max(chosen));
+        if let Some(known) = known {
+            known.chosen_sent = known.chosen_sent.max(chosen);
+        }
     }
 
     /// The members with their addresses.

@@ -268,7 +268,9 @@ mod tests {
             let new = |_| Backlog::new(MemberId(2), base, 64 << 20, count.clone(), 0);
             let mut backlogs: Vec<Backlog<()>> = (0..transfers).map(new).collect();
             for backlog in &mut backlogs {
-                (1..20_000).for_each(|slot| backlog.push(Entry { slot: Slot(slot), ..Entry::default() }, 0));
+                for slot in 1..20_000 {
+                    backlog.push(Entry { slot: Slot(slot), ..Entry::default() }, 0);
+                }
                 while let Some([.., (last, _)]) = backlog.next_spill() {
                     backlog.set_spilled(last.slot, ());
                 }

@@ -120,7 +120,9 @@ impl<P: Writes> Journal<P> {
                 }
             }
         }
-        latest_ns.into_iter().for_each(on_durable);
+        if let Some(latest_ns) = latest_ns {
+            on_durable(latest_ns);
+        }
         notify(&mut done);
         *self.done.borrow_mut() = done;
         self.send_proposed();
@@ -129,7 +131,9 @@ impl<P: Writes> Journal<P> {
 
     fn send_proposed(&self) {
         let mut proposing = self.proposing.take();
-        proposing.drain(..).for_each(|partition| partition.send_proposed());
+        for partition in proposing.drain(..) {
+            partition.send_proposed();
+        }
         let mut since = self.proposing.borrow_mut();
         if since.is_empty() {
             // Reuse the buffer.

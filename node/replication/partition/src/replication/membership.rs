@@ -116,8 +116,9 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     ) -> Result<T, ProposeError> {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
-        add.iter()
-            .for_each(|descriptor| group.addresses.learn(self.hub(), descriptor.member, descriptor.place));
+        for descriptor in add {
+            group.addresses.learn(self.hub(), descriptor.member, descriptor.place);
+        }
         // A sole member needs no clock, but others may be about to join.
         let now = self.hub().now();
         let environment = self.partition.environment(&group.addresses);

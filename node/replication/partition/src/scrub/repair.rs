@@ -99,7 +99,9 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         let group = self.group.borrow();
         let own = group.replica.member().id;
         let others = group.replica.configuration().ids().iter().filter(|&&id| id != own);
-        others.for_each(|&id| self.partition.replication().send_body(&group, id, Body::Damaged));
+        for &id in others {
+            self.partition.replication().send_body(&group, id, Body::Damaged);
+        }
     }
 
     /// Handles a member's damage report, which is valid until the next one is due.

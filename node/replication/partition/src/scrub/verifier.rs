@@ -86,7 +86,9 @@ mod tests {
             content_hash: 7,
             copies: 3,
         };
-        (0..2000).for_each(|id| agreements.add(agreed(id, 1)));
+        for id in 0..2000 {
+            agreements.add(agreed(id, 1));
+        }
         agreements.add(agreed(1500, 2));
         let kept = agreements.0.take();
         assert_eq!((kept.len(), &kept[0], &kept[1]), (AGREEMENTS_MAX, &agreed(1500, 2), &agreed(1999, 1)));

@@ -157,7 +157,9 @@ mod tests {
     #[test]
     fn an_acknowledged_write_stays_stale_after_its_whole_session_is_evicted() {
         let mut sessions = Sessions::default();
-        (1..=2).for_each(|sequence| record(&mut sessions, sequence, sequence, sequence * SECOND));
+        for sequence in 1..=2 {
+            record(&mut sessions, sequence, sequence, sequence * SECOND);
+        }
         sessions.shrink(0);
         let mut to = Writer::default();
         let mut again = Sessions::default();
@@ -172,7 +174,9 @@ mod tests {
     #[test]
     fn outcomes_round_trip() {
         let mut sessions = Sessions::default();
-        (1..=5).for_each(|sequence| record(&mut sessions, sequence, 3, sequence * SECOND));
+        for sequence in 1..=5 {
+            record(&mut sessions, sequence, 3, sequence * SECOND);
+        }
         sessions.shrink(sessions.bytes() - 1);
         sessions.evicted_ns = Some(SECOND);
         sessions.evicted = Some(Box::new(EvictedTokens::lost_until(Some(SECOND))));
@@ -186,9 +190,9 @@ mod tests {
             }
         }
         assert_eq!(again.bytes(), sessions.bytes());
-        (0..to.bytes.len()).for_each(|end| {
+        for end in 0..to.bytes.len() {
             assert!(Sessions::read(&mut Reader::new(&to.bytes[..end])).is_none(), "{end}");
-        });
+        }
     }
 
     /// The format written by releases up to commit 5fe4256.

@@ -169,7 +169,9 @@ mod tests {
     fn tokens_are_found_until_their_run_expires() {
         let mut filter = TokenFilter::default();
         let count = 5 * RUN_TOKENS_MAX as u64 - 1;
-        (0..count).for_each(|id| filter.insert(id.into(), id));
+        for id in 0..count {
+            filter.insert(id.into(), id);
+        }
         assert!(filter.bytes() <= bytes_for(count as usize));
         let mut to = Writer::default();
         filter.write(&mut to);

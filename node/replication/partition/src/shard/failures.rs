@@ -203,7 +203,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let lagging: BTreeSet<Option<usize>> = lags.into_keys().collect_by_insert();
         self.hub.peers.detector.borrow_mut().end_round(now, &lagging, chosen);
         if self.hub.peers.is_impaired(None) {
-            self.listed(|registry| &registry.led).iter().for_each(|partition| partition.repair().step_down());
+            for partition in &self.listed(|registry| &registry.led) {
+                partition.repair().step_down();
+            }
         }
     }
 }

@@ -32,7 +32,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Deregisters a partition.
     pub fn leave(&self, id: PartitionId) -> Option<Rc<Partition<D, R>>> {
         let gone = self.partitions.borrow_mut().remove(&id);
-        gone.iter().for_each(|partition| partition.replication().leave());
+        if let Some(partition) = &gone {
+            partition.replication().leave();
+        }
         gone
     }
 

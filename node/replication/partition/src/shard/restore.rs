@@ -231,7 +231,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 return;
             };
             founding.is_aborted = true;
-            founding.loader.take().into_iter().for_each(Waker::wake);
+            if let Some(waker) = founding.loader.take() {
+                waker.wake();
+            }
         }
         self.until_restored(id).await;
         // A create command may arrive late.

@@ -206,7 +206,9 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     pub(crate) fn abort_from(self, from: MemberId) {
         if let Some(fetch) = self.fetching.borrow_mut().as_mut().filter(|fetch| fetch.from == from) {
             fetch.is_aborted = true;
-            fetch.waker.take().into_iter().for_each(Waker::wake);
+            if let Some(waker) = fetch.waker.take() {
+                waker.wake();
+            }
         }
     }
 

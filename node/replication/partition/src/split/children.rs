@@ -201,10 +201,14 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         });
         let children: Vec<_> = children.collect();
         parent.vectors().hand_down(&children[0], &children[1]);
-        children.iter().for_each(|child| self.admit(child.clone()));
+        for child in &children {
+            self.admit(child.clone());
+        }
         // Without this, the range would be unavailable for an election timeout.
         if parent.group.borrow().leads() {
-            children.iter().for_each(|child| child.campaign());
+            for child in &children {
+                child.campaign();
+            }
         }
         Ok(())
     }

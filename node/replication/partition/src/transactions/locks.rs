@@ -317,7 +317,9 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.partition.check_tenure(tenure)?;
         let now_ns = self.hub().runtime.now_ns();
         let mut held = self.locks.held.borrow_mut();
-        waiting.into_iter().for_each(|item| held.add(item, now_ns));
+        for item in waiting {
+            held.add(item, now_ns);
+        }
         // Only the leader that prepared them knew the sizes of their old items.
         for open in held.transactions.values_mut() {
             open.pins_features = true;

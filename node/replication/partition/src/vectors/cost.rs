@@ -82,11 +82,15 @@ mod tests {
         {
             let mut cost = SearchCost::default();
             cost.add_codes(codes * 48, 7, || Some(&b"key"[..]));
-            (0..candidates).for_each(|_| cost.add_candidate(1536));
+            for _ in 0..candidates {
+                cost.add_candidate(1536);
+            }
             assert_eq!((cost.units().0 / Units::ONE.0, cost.divisible_at().is_some()), (units, is_divisible));
         }
         let mut cost = SearchCost::default();
-        (0..120u8).for_each(|id| cost.add_row(&Rc::from(vec![id]), 100 << 10, 0));
+        for id in 0..120u8 {
+            cost.add_row(&Rc::from(vec![id]), 100 << 10, 0);
+        }
         assert_eq!((cost.units().0 / Units::ONE.0, cost.divisible_at()), (323, Some(&[119][..])));
     }
 }

@@ -671,7 +671,9 @@ fn accept_below_the_promised_ballot_is_refused() {
 /// member at each input.
 fn sent_during_snapshot(inputs: &[Input<'_>]) -> Vec<Vec<Message>> {
     let mut group = Group::with_leader();
-    (2..5).for_each(|slot| assert_eq!(group.propose(0), Ok(Slot(slot))));
+    for slot in 2..5 {
+        assert_eq!(group.propose(0), Ok(Slot(slot)));
+    }
     let leader = &mut group.replicas[0];
     let base = leader.chosen();
     let configuration = *leader.configuration();
@@ -713,7 +715,9 @@ fn a_resetting_member_is_sent_nothing_until_it_acknowledges() {
 #[test]
 fn a_member_that_advanced_during_a_log_read_is_not_reset() {
     let mut group = Group::with_leader();
-    (2..5).for_each(|slot| assert_eq!(group.propose(0), Ok(Slot(slot))));
+    for slot in 2..5 {
+        assert_eq!(group.propose(0), Ok(Slot(slot)));
+    }
     let base = group.replicas[0].chosen();
     let configuration = *group.replicas[0].configuration();
     let trimmed = Input::Trimmed { to: MemberId(3), after: Slot(2), base, configuration };

@@ -34,7 +34,9 @@ fn walk_all(plan: &Plan, seeds: Range<u64>) -> BTreeMap<&'static str, u64> {
                 }
             }
             Err(found) => {
-                found.moves.iter().for_each(|step| println!("{step}"));
+                for step in &found.moves {
+                    println!("{step}");
+                }
                 panic!("seed={seed}: {}", found.violation.0);
             }
         }

@@ -322,7 +322,9 @@ impl Walk {
     /// Heals all faults and checks recovery: one member leads, holds the lease and commits a new entry on every live
     /// member. If the log is sealed, they must all learn that instead.
     pub fn heal(&mut self) -> Result<(), Violation> {
-        self.world.nodes.iter_mut().for_each(|node| node.cut = false);
+        for node in &mut self.world.nodes {
+            node.cut = false;
+        }
         let mut target: Option<Slot> = None;
         for round in 0..120 {
             self.round()?;

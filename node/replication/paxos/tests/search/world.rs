@@ -194,7 +194,9 @@ impl World {
             .collect();
         assert!(nodes.len() <= NODES_MAX);
         let trap = settings.trap;
-        nodes.iter_mut().for_each(|node| node.supports = with_mutant(node, trap));
+        for node in &mut nodes {
+            node.supports = with_mutant(node, trap);
+        }
         World {
             settings: Rc::new(settings),
             nodes,
@@ -222,7 +224,9 @@ impl World {
     /// Disables the mutant; support granted under it remains.
     pub fn disable_mutant(&mut self) {
         Rc::make_mut(&mut self.settings).trap = None;
-        self.nodes.iter_mut().for_each(|node| node.supports.disable_mutant());
+        for node in &mut self.nodes {
+            node.supports.disable_mutant();
+        }
     }
 
     /// Whether a move is possible now and would change anything.
@@ -293,10 +297,16 @@ impl World {
             Move::Crash { node, records, entries } => self.crash(node, records, entries, true)?,
             Move::Restart { node } => self.crash(node, usize::MAX - 1, 0, false)?,
             Move::Wipe { node } => self.wipe(node),
-            Move::Tick => self.nodes.iter_mut().for_each(|node| node.clock += 1),
+            Move::Tick => {
+                for node in &mut self.nodes {
+                    node.clock += 1;
+                }
+            }
             Move::Wait => {
                 let wait = SupportTable::restart_wait_ns(&SUPPORT);
-                self.nodes.iter_mut().for_each(|node| node.clock += wait + 1);
+                for node in &mut self.nodes {
+                    node.clock += wait + 1;
+                }
             }
             Move::Drift { node } => {
                 self.nodes[node].clock += 1;

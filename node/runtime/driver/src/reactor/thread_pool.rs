@@ -32,7 +32,9 @@ struct Workers(Vec<JoinHandle<()>>);
 
 impl Drop for Workers {
     fn drop(&mut self) {
-        self.0.drain(..).for_each(|worker| drop(worker.join()));
+        for worker in self.0.drain(..) {
+            drop(worker.join());
+        }
     }
 }
 

@@ -65,7 +65,9 @@ mod tests {
     fn entries_come_out_in_order_whichever_were_removed() {
         let mut heap = Heap::new();
         let mut entries: Vec<_> = (0..500).map(|id| (id * 7919 % 263, id)).collect();
-        entries.iter().for_each(|&(key, id)| heap.insert(key, id));
+        for &(key, id) in &entries {
+            heap.insert(key, id);
+        }
         entries.extract_if(.., |(_, id)| *id % 3 == 1).for_each(|(_, id)| heap.remove(id));
         entries.sort_unstable();
         let popped = std::iter::from_fn(|| heap.first().inspect(|&(_, id)| heap.remove(id)));

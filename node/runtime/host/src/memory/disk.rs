@@ -78,7 +78,9 @@ impl MemoryDisk {
             state.holds_all = true;
             state.ready(true)
         };
-        in_flight.into_iter().for_each(|id| self.send_to_drive(id));
+        for id in in_flight {
+            self.send_to_drive(id);
+        }
     }
 
     /// Sets whether appends complete by themselves.

@@ -65,7 +65,9 @@ impl<D: Disk, R: Runtime> QueuedDisk<D, R> {
         let mut task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(async move {
             let _permit = admission.await;
             own.result.set(Some(operation.await));
-            own.waker.take().into_iter().for_each(Waker::wake);
+            if let Some(waker) = own.waker.take() {
+                waker.wake();
+            }
         });
         // The executor's first poll replaces this waker.
         if task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {

@@ -142,7 +142,9 @@ impl Pool {
             self.is_contended.store(false, SeqCst);
         }
         drop(state);
-        granted.into_iter().for_each(Waker::wake);
+        for waker in granted {
+            waker.wake();
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

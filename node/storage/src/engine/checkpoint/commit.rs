@@ -306,7 +306,9 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
                 if let Some(oldest) = tail.oldest_records_in() {
                     log.ring.pin(oldest);
                 }
-                before.for_each(|segment| log.ring.unpin(segment));
+                for segment in before {
+                    log.ring.unpin(segment);
+                }
             });
         }
         let mut partitions = self.state.partitions.borrow_mut();
@@ -316,7 +318,9 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
                 dropped.frame <= durable_frame,
                 "a drop or split is durable before earlier records are trimmed"
             );
-            dropped.segments.iter().for_each(|&segment| log.ring.unpin(segment));
+            for &segment in &dropped.segments {
+                log.ring.unpin(segment);
+            }
         }
         log.checkpointed(sequence);
         if let Some(frame) = log.ring.index().first() {

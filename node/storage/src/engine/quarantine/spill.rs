@@ -144,7 +144,9 @@ fn restore(partition: &mut Partition, row: &ManifestRow, mut records: &[u8]) -> 
         }
         let mut entry = read_entry(&record)?;
         if entry.slot == Slot(0) {
-            entry.operations.into_iter().for_each(|operation| partition.content.apply(operation));
+            for operation in entry.operations {
+                partition.content.apply(operation);
+            }
         } else if entry.slot <= row.applied {
             partition.found.keep_metadata(&entry, u64::MAX);
         } else {

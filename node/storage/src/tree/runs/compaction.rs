@@ -56,7 +56,9 @@ impl Stack {
     pub(super) fn start_jobs(&mut self, layout: TreeLayout, folds: bool) {
         let limits = layout.limits.runs;
         if folds {
-            self.runs.iter_mut().for_each(|run| run.state = RunState::Folding);
+            for run in &mut self.runs {
+                run.state = RunState::Folding;
+            }
         }
         let mut draining_tier = None;
         let mut above = None;
@@ -71,7 +73,9 @@ impl Stack {
             if state == RunState::Draining {
                 draining_tier = Some(tier);
             } else if state == RunState::Idle && group.len() >= limits.fan_in && draining_tier != Some(tier) {
-                group.iter_mut().for_each(|run| run.state = RunState::Draining);
+                for run in group.iter_mut() {
+                    run.state = RunState::Draining;
+                }
             }
         }
     }

@@ -257,7 +257,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                     let saved: u64 = adjacent.iter().map(|(_, saved)| saved).sum();
                     let mut changes = adjacent.iter().flat_map(|(of_leaf, _)| *of_leaf);
                     if saved > 0 && saved < SCATTERED_BYTES && !changes.any(Located::is_large_in_base) {
-                        adjacent.iter_mut().for_each(|(_, saved)| *saved = 0);
+                        for (_, saved) in adjacent.iter_mut() {
+                            *saved = 0;
+                        }
                     }
                 }
             }

@@ -110,7 +110,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         let blind = |change: &&Located<'a>| Change { image: change.image, replaced: None, is_blind: true };
         let mut entries: Vec<_> = changes.iter().map(blind).collect();
         self.read_replaced(stack, changes, read, &mut entries, on_read).await?;
-        strata.iter().for_each(|stratum| stratum.guess(&mut entries));
+        for stratum in &strata {
+            stratum.guess(&mut entries);
+        }
         Ok(entries)
     }
 

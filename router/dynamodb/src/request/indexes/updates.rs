@@ -50,8 +50,12 @@ pub fn index_in_flight() -> ApiError {
 pub fn check_updates(constraints: &mut Constraints, list: &[IndexUpdateJson], vectors: &[IndexUpdateJson]) {
     for (IndexUpdateJson { create, delete, .. }, number) in vectors.iter().zip(1..) {
         let path = |member: &str| format!("vectorIndexUpdates.{number}.member.{member}");
-        create.iter().for_each(|create| create.check_vector(constraints, &path("create")));
-        delete.iter().for_each(|delete| delete.check_name(constraints, &path("delete")));
+        if let Some(create) = &create {
+            create.check_vector(constraints, &path("create"));
+        }
+        if let Some(delete) = &delete {
+            delete.check_name(constraints, &path("delete"));
+        }
     }
     for (at, IndexUpdateJson { create, update, delete }) in list.iter().enumerate() {
         let path = |member: &str| format!("globalSecondaryIndexUpdates.{}.member.{member}", at + 1);

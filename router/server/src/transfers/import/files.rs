@@ -19,7 +19,9 @@ const MANIFEST_BYTES_MAX: u64 = 32 << 20;
 pub async fn find(objects: &impl Objects, prefix: &str) -> Result<(Vec<File>, Vec<String>), Failure> {
     let Selection { mut files, mut faults, warnings, is_export } =
         select(&Bucket { objects, prefix }, prefix).await?;
-    warnings.iter().for_each(|warning| tracing::warn!(prefix, "import: {warning}"));
+    for warning in &warnings {
+        tracing::warn!(prefix, "import: {warning}");
+    }
     files.retain(|File { name, kind, .. }| {
         match kind {
             // The caller's permission may cover only the prefix.

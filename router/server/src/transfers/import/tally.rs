@@ -110,7 +110,9 @@ mod tests {
 
     fn finish(events: impl IntoIterator<Item = Event>) -> Result<(), Failure> {
         let mut tally = Tally::new("ships".to_owned(), vec!["a.csv".to_owned()]);
-        events.into_iter().for_each(|event| tally.add(event));
+        for event in events {
+            tally.add(event);
+        }
         tally.finish()
     }
 

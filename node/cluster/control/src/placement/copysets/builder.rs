@@ -41,7 +41,9 @@ pub(super) async fn build(
     let mut left = free.into_iter().flatten();
     slices.for_each(0..count, |set| builder.fill_by_exchange(set, &mut left)).await;
     slices.for_each(kept..count, |set| builder.spread(set)).await;
-    builder.sets.iter_mut().for_each(|set| set.sort_indirect());
+    for set in &mut builder.sets {
+        set.sort_indirect();
+    }
     builder.sets.into_iter().filter_map(|set| set.try_into().ok()).collect()
 }
 
@@ -76,7 +78,9 @@ impl Builder {
                 free.push(core);
             }
         }
-        (0..free.len()).for_each(|at| free.swap(at, scatter((zone << 32 | at) as u64) % (at + 1)));
+        for at in 0..free.len() {
+            free.swap(at, scatter((zone << 32 | at) as u64) % (at + 1));
+        }
         free
     }
 
@@ -151,17 +155,17 @@ impl Builder {
     }
 
     fn insert(&mut self, set: usize, core: ShardAddr) {
-        self.sets[set]
-            .iter()
-            .for_each(|&member| *self.shared.entry(node_pair(member, core)).or_default() += 1);
+        for &member in &self.sets[set] {
+            *self.shared.entry(node_pair(member, core)).or_default() += 1;
+        }
         self.sets[set].push(core);
     }
 
     fn replace(&mut self, set: usize, old: ShardAddr, new: ShardAddr) {
         self.sets[set].retain(|&member| member != old);
-        self.sets[set]
-            .iter()
-            .for_each(|&member| *self.shared.entry(node_pair(member, old)).or_default() -= 1);
+        for &member in &self.sets[set] {
+            *self.shared.entry(node_pair(member, old)).or_default() -= 1;
+        }
         self.insert(set, new);
     }
 }

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 fn cluster(zones: &[&str], shards: usize, groups: usize) -> World {
     let mut world = World::new(zones);
     world.set_shards(shards);
-    (0..groups / 12).for_each(|_| world.populate(12, 1 << 20));
+    for _ in 0..groups / 12 {
+        world.populate(12, 1 << 20);
+    }
     world
 }
 
@@ -97,7 +99,9 @@ fn new_nodes_get_their_share_and_about_as_much_else_moves() {
 fn new_shards_get_replicas() {
     for (before, after, nodes) in [(2, 4, 1), (2, 4, 3), (4, 8, 1), (8, 16, 3)] {
         let mut world = cluster(&["a", "b", "c"], before, 240);
-        world.view.nodes[..nodes].iter_mut().for_each(|node| node.shards.resize(after, ShardLoad::default()));
+        for node in &mut world.view.nodes[..nodes] {
+            node.shards.resize(after, ShardLoad::default());
+        }
         world.settle();
         let counts: Vec<usize> =
             world.view.nodes[0].shards.iter().map(|load| load.partitions as usize).collect();
@@ -121,8 +125,12 @@ fn the_children_of_one_partition_spread_over_all_cores() {
 #[test]
 fn restored_groups_grow_onto_copysets() {
     let mut world = cluster(&["a", "b", "c"].repeat(3), 4, 120);
-    world.view.groups.iter_mut().for_each(|group| group.descriptors.truncate(1));
-    world.plan().steps.iter().for_each(|step| world.execute(step));
+    for group in &mut world.view.groups {
+        group.descriptors.truncate(1);
+    }
+    for step in &world.plan().steps {
+        world.execute(step);
+    }
     world.assert_whole();
     assert!(links_max(&world) <= 4);
 }
@@ -174,7 +182,9 @@ fn random_clusters_without_copysets_converge_to_them_and_stay_after_a_failover()
         let before = world.view.copysets.all();
         let mut usage = Usage::default();
         let member = |place| ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place };
-        before.iter().for_each(|set| usage.add(PartitionId(1), &set.map(member)));
+        for set in before {
+            usage.add(PartitionId(1), &set.map(member));
+        }
         let topology = Topology::new(&world.view.nodes, 0, u64::MAX);
         let after = Slices::unsliced(|slices| Copysets::derive(&topology, usage, slices));
         assert!(before.iter().all(|set| after.all().contains(set)));

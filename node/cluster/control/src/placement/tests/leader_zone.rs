@@ -4,7 +4,9 @@ use super::*;
 
 /// Gives the first `count` groups a leader zone.
 fn prefer(world: &mut World, zone: &str, count: usize) {
-    world.view.groups[..count].iter_mut().for_each(|group| group.leader_zone = Some(zone.into()));
+    for group in &mut world.view.groups[..count] {
+        group.leader_zone = Some(zone.into());
+    }
 }
 
 fn leader(group: &GroupView) -> ShardAddr {
@@ -25,7 +27,9 @@ fn led_in_a() -> World {
 fn leaders_spread_again_without_a_zone_that_exists() {
     for zone in [None, Some("z".into())] {
         let mut world = led_in_a();
-        world.view.groups.iter_mut().for_each(|group| group.leader_zone = zone.clone());
+        for group in &mut world.view.groups {
+            group.leader_zone = zone.clone();
+        }
         world.settle();
         assert!((1..=6).all(|node| (8..=12).contains(&world.leads_on(node))));
     }
@@ -46,7 +50,9 @@ fn leaders_return_to_a_node_only_after_the_delay_and_with_all_its_replicas() {
     world.readmit(1);
     world.pass(world.limits.replace_after_ms);
     for (is_delayed, leads) in [(true, 0), (false, 30)] {
-        world.view.groups.iter_mut().for_each(|group| group.is_return_delayed = is_delayed);
+        for group in &mut world.view.groups {
+            group.is_return_delayed = is_delayed;
+        }
         assert_eq!((world.settle().len(), world.leads_on(1)), (leads, leads));
     }
 }

@@ -33,7 +33,9 @@ impl World {
         for zone in zones {
             world.join(zone);
         }
-        world.view.nodes.iter_mut().for_each(|node| node.since_ms = 0);
+        for node in &mut world.view.nodes {
+            node.since_ms = 0;
+        }
         world
     }
 
@@ -51,7 +53,9 @@ impl World {
     }
 
     pub(super) fn set_shards(&mut self, count: usize) {
-        self.view.nodes.iter_mut().for_each(|node| node.shards = vec![ShardLoad::default(); count]);
+        for node in &mut self.view.nodes {
+            node.shards = vec![ShardLoad::default(); count];
+        }
     }
 
     /// Creates `count` partitions of equal size.
@@ -79,7 +83,9 @@ impl World {
         let topology = Topology::new(&self.view.nodes, self.view.now_ms, self.limits.replace_after_ms);
         if topology != self.topology {
             let mut usage = Usage::default();
-            self.view.groups.iter().for_each(|group| usage.add(group.id, &group.descriptors));
+            for group in &self.view.groups {
+                usage.add(group.id, &group.descriptors);
+            }
             self.view.copysets = Slices::unsliced(|slices| Copysets::derive(&topology, usage, slices)).into();
             self.topology = topology;
         }
@@ -260,7 +266,9 @@ impl World {
             if steps.is_empty() {
                 return done;
             }
-            steps.iter().for_each(|step| self.execute(step));
+            for step in &steps {
+                self.execute(step);
+            }
             done.extend(steps);
         }
         panic!("plans go on for ever; the last steps: {:?}", &done[done.len() - 10..]);

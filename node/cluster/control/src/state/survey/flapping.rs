@@ -150,7 +150,9 @@ mod tests {
     fn a_node_that_was_restarted_twice_is_not_given_up() {
         let mut flapping = FlappingNodes::default();
         for restart_ms in [1000, 1000 + LOST_AFTER_MS] {
-            (0..10).for_each(|second| flapping.record(NODE, restart_ms + second * 1000));
+            for second in 0..10 {
+                flapping.record(NODE, restart_ms + second * 1000);
+            }
         }
         assert_eq!(node_status(&mut flapping, 20_000 + LOST_AFTER_MS), NodeStatus::Suspect);
         assert_eq!(node_status(&mut flapping, 20_000 + LOST_AFTER_MS + COOLDOWN_MS), NodeStatus::Up);

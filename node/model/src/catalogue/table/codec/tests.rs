@@ -71,7 +71,9 @@ fn regions_are_stored_as_the_tags_of_earlier_releases() {
     let apply = |row: &mut TableRow, changes: &[RegionChange]| {
         let mut set = Vec::new();
         let mut removed = Vec::new();
-        changes.iter().for_each(|change| change.encode(&mut set, &mut removed));
+        for change in changes {
+            change.encode(&mut set, &mut removed);
+        }
         row.change_tags(removed.iter().map(String::as_str), set);
     };
     let mut row = table();

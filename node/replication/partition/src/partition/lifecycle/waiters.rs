@@ -47,21 +47,29 @@ impl Waiters {
     }
 
     fn changed(&self) {
-        self.write_queue.borrow().iter().for_each(QueueHandle::notify);
+        if let Some(handle) = self.write_queue.borrow().as_ref() {
+            handle.notify();
+        }
         self.wake_watchers();
     }
 
     pub(super) fn wake_watchers(&self) {
-        self.watchers.borrow_mut().drain(..).for_each(Waker::wake);
+        for waker in self.watchers.borrow_mut().drain(..) {
+            waker.wake();
+        }
     }
 
     pub(crate) fn wake_readers(&self) {
-        self.readers.borrow_mut().drain(..).for_each(Waker::wake);
+        for waker in self.readers.borrow_mut().drain(..) {
+            waker.wake();
+        }
     }
 
     pub(super) fn wake_all(&self) {
         self.changed();
-        self.writes.borrow_mut().drain(..).for_each(|(_, waker)| waker.wake());
+        for (_, waker) in self.writes.borrow_mut().drain(..) {
+            waker.wake();
+        }
         self.wake_readers();
     }
 }
