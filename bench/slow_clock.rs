@@ -13,13 +13,15 @@ use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{LazyLock, OnceLock};
-use std::{env, mem, ptr};
+use std::{array, env, mem, ptr};
 
 const SECOND_NS: i64 = 1_000_000_000;
 const RTLD_NEXT: isize = -1;
 const PROT_READ: c_int = 1;
 const MAP_SHARED: c_int = 1;
 const CLOCK_MONOTONIC: c_int = 1;
+/// The clocks with a fixed id.
+const CLOCK_COUNT: usize = 12;
 /// The CPU time of this process and thread. The clocks of others have negative ids.
 const CPU_CLOCKS: [c_int; 2] = [2, 3];
 const SYS_FUTEX: c_long = if cfg!(target_arch = "x86_64") { 202 } else { 98 };
@@ -110,15 +112,27 @@ fn monotonic_ns() -> i64 {
     real_ns(CLOCK_MONOTONIC).expect("Linux has this clock")
 }
 
+/// How far each clock is ahead of the monotonic one. All follow from one reading of that: if a thread were preempted
+/// between two readings, its slow clock would go back.
+static OFFSETS_NS: LazyLock<[Option<i64>; CLOCK_COUNT]> = LazyLock::new(|| {
+    array::from_fn(|clock| match clock as c_int {
+        CLOCK_MONOTONIC => Some(0),
+        clock if CPU_CLOCKS.contains(&clock) => None,
+        clock => Some(real_ns(clock)? - monotonic_ns()),
+    })
+});
+
 #[unsafe(no_mangle)]
 extern "C" fn clock_gettime(clock: c_int, time: &mut Timespec) -> c_int {
-    let Some(now_ns) = real_ns(clock) else { return -1 };
-    let lag_ns = match clock {
-        CLOCK_MONOTONIC => SCHEDULE.lag_ns(now_ns),
-        _ if clock < 0 || CPU_CLOCKS.contains(&clock) => 0,
-        _ => SCHEDULE.lag_ns(monotonic_ns()),
+    let slow_ns = match OFFSETS_NS.get(clock as usize) {
+        Some(Some(offset_ns)) => {
+            let now_ns = monotonic_ns();
+            Some(offset_ns + now_ns - SCHEDULE.lag_ns(now_ns))
+        }
+        _ => real_ns(clock),
     };
-    *time = Timespec::from_ns(now_ns - lag_ns);
+    let Some(slow_ns) = slow_ns else { return -1 };
+    *time = Timespec::from_ns(slow_ns);
     0
 }
 
@@ -176,7 +190,7 @@ static CONSTRUCTOR: extern "C" fn() = start;
 extern "C" fn start() {
     const SYS_GETPID: c_long = if cfg!(target_arch = "x86_64") { 39 } else { 172 };
     LazyLock::force(&SCHEDULE);
-    monotonic_ns();
+    LazyLock::force(&OFFSETS_NS);
     // SAFETY: that call reads no argument.
     unsafe { syscall(SYS_GETPID, 0, 0, 0, ptr::null(), 0, 0) };
 }

@@ -1,8 +1,8 @@
 //! `evenkeel bench cost --instructions`: instructions and simulated cache misses per item, counted by callgrind.
 //!
 //! Timings vary by more than most optimisations gain, but these counts repeat. The table is loaded at full speed, and the
-//! nodes are then restarted under callgrind, on a slow clock. Periodic work then falls into few rounds, which are
-//! left out.
+//! nodes are then restarted under callgrind, on a slow clock. Periodic work then falls into few rounds, and the
+//! lowest round has none.
 
 mod callgrind;
 mod report;
@@ -27,10 +27,10 @@ use evenkeel_client_core::{ClientConfig, CreateTable};
 use evenkeel_load::{Dataset, Kind};
 use evenkeel_model::KeyType;
 use evenkeel_model::catalogue::Throughput;
-use evenkeel_model::cold::{IndirectSort, SortedMap};
+use evenkeel_model::cold::SortedMap;
 use report::{Label, Report, Role};
 use serde::{Deserialize, Serialize};
-use slow_clock::{COUNTING_SLOWDOWN, SlowClock};
+use slow_clock::{COUNTING_SLOWDOWN, STARTUP_SLOWDOWN, SlowClock};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
@@ -44,12 +44,13 @@ const WARM_ITEMS: u64 = (IN_FLIGHT_MAX * GROUP_ITEMS) as u64;
 const COLD_ITEMS: u64 = 10 * (17 << 20) / ITEM_BYTES as u64;
 /// The overwrites from the start of one fold to that of the next.
 const FOLD_OVERWRITES: u32 = (COLD_ITEMS * 3 / 8) as u32;
-/// The highest of them is discarded.
 const ROUNDS: usize = 4;
 /// A client spreads its look-ups over three nodes in a cycle of this length. A round has whole cycles.
 const LOOKUP_CYCLE: u32 = 144;
 /// The slower follower has handled the last wave within this time.
 const DRAIN: Duration = Duration::from_millis(200);
+/// This long after an election, all connections are up and the metadata servers know the leader.
+const SETTLING: Duration = Duration::from_secs(2);
 /// A node takes a change of its clock's rate for a pause. It trusts its leases again after this time on that clock.
 const RECALIBRATION: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -60,6 +61,7 @@ const NODE_VARIABLES: [(&str, &str); 3] = [
     ("EVENKEEL__NODE__LEASE", "trust"),
     ("EVENKEEL__NODE__STALL_THRESHOLD_MICROSECONDS", "0"),
 ];
+const SERVERS: [&str; 4] = ["node-1", "node-2", "node-3", "router"];
 const ROUTER_SETTINGS: &str = "admission.throttle = false\nhttp.slow_request_milliseconds = 60000";
 
 #[derive(Args, Clone, Debug)]
@@ -191,7 +193,8 @@ fn measure(arguments: &CostArguments, program: &Path, report: &mut Report) -> Re
                 for &in_flight in arguments.in_flight.iter().filter(is_measured) {
                     let label = Label { case, interface, in_flight };
                     eprintln!("counting: {label}");
-                    report.add(label, testbed.count(label)?);
+                    let counts = testbed.count(label).map_err(|error| testbed.explain(error))?;
+                    report.add(label, counts);
                 }
             }
         }
@@ -228,9 +231,8 @@ impl Testbed {
         let file = nodes.files.router("router.toml", &[ROUTER_SETTINGS, ENFORCE])?;
         let command = clock.apply(callgrind::command(program, &directory.join("router")));
         let router_url = nodes.launcher.spawn("router", command, "router", &file)?.ready(READY_TIMEOUT)?;
-        let names = ["node-1", "node-2", "node-3", "router"];
         let attach = |(name, pid)| Profiler::attach(directory.join(name), pid);
-        let profilers = names.into_iter().zip(nodes.pids()).map(attach).collect();
+        let profilers = SERVERS.into_iter().zip(nodes.pids()).map(attach).collect();
         let testbed = Testbed {
             profilers,
             has_one_partition,
@@ -241,37 +243,33 @@ impl Testbed {
             clock,
             nodes,
         };
-        // Elections would take minutes on the slower clock.
-        testbed.start_reader()?.run(1)?;
+        // On the slower clock, this would take minutes.
+        testbed.read_for(SETTLING * STARTUP_SLOWDOWN)?;
         testbed.clock.begin_counting().phase(PHASE)?;
         Ok(testbed)
     }
 
-    /// Its waves reach the leaders of all partitions.
-    fn start_reader(&self) -> Result<Generator, BenchError> {
+    /// Reads from all partitions now and then, for this long after the first success.
+    fn read_for(&self, duration: Duration) -> Result<(), BenchError> {
         let in_flight = if self.has_one_partition { 1 } else { IN_FLIGHT_MAX };
-        Ok(self.start_generator(Label { case: Case::Get, interface: Interface::Http, in_flight })?.0)
-    }
-
-    /// Until this returns, a leader asks its followers before each read.
-    fn await_recalibration(&mut self) -> Result<(), BenchError> {
-        let mut reader = self.start_reader()?;
-        // A leader compares its clocks when it serves a read. The first two comparisons discard the former rate.
+        let (mut reader, _) =
+            self.start_generator(Label { case: Case::Get, interface: Interface::Http, in_flight })?;
         reader.run(1)?;
-        let deadline = Instant::now() + RECALIBRATION * COUNTING_SLOWDOWN;
+        let deadline = Instant::now() + duration;
         while Instant::now() < deadline {
             sleep(POLL_INTERVAL);
             reader.run(1)?;
         }
-        self.trusts_leases = true;
         Ok(())
     }
 
-    /// The work per item of each role, in each round.
+    /// The work per item of each role in each round, lowest first.
     fn count(&mut self, label: Label) -> Result<SortedMap<Role, Vec<Profile>>, BenchError> {
-        let Label { case, interface, in_flight } = label;
+        let Label { case, in_flight, .. } = label;
         if !self.trusts_leases && !matches!(case.kind(), Kind::Put | Kind::BatchPut) {
-            self.await_recalibration()?;
+            // A leader compares its clocks when it serves a read. Until they agree, it asks its followers before each.
+            self.read_for(RECALIBRATION * COUNTING_SLOWDOWN)?;
+            self.trusts_leases = true;
         }
         let wave_items = in_flight * waves::items_per_request(case.kind());
         let round_waves = case.round_requests(in_flight).div_ceil(in_flight);
@@ -287,17 +285,33 @@ impl Testbed {
         let mut profilers = Vec::from_iter(nodes.iter_mut().chain([client.as_mut().unwrap_or(router)]));
         sleep(DRAIN);
         callgrind::dump(&mut profilers)?;
-        let mut counts: SortedMap<Role, Vec<Profile>> = SortedMap::new();
+        let per_item = 1.0 / f64::from(waves * wave_items);
+        let mut rounds_by_process = vec![Vec::new(); profilers.len()];
         for _ in 0..rounds {
             generator.run(waves)?;
             sleep(DRAIN);
-            let totals = callgrind::dump(&mut profilers)?;
-            let per_item = totals.chunks(1).map(|one| Profile::sum(one, 1.0 / f64::from(waves * wave_items)));
-            for (role, profile) in by_role(Vec::from_iter(per_item), self.has_one_partition, interface) {
+            for (rounds, total) in rounds_by_process.iter_mut().zip(callgrind::dump(&mut profilers)?) {
+                rounds.push(Profile::sum(&[total], per_item));
+            }
+        }
+        // Each process has its periodic work in other rounds, so they are ranked before they are summed.
+        for rounds in &mut rounds_by_process {
+            Profile::sort(rounds);
+        }
+        let mut counts: SortedMap<Role, Vec<Profile>> = SortedMap::new();
+        for rank in 0..rounds {
+            let profiles = Vec::from_iter(rounds_by_process.iter().map(|rounds| rounds[rank].clone()));
+            for (role, profile) in by_role(profiles, self.has_one_partition, label) {
                 counts.entry(role).or_default().push(profile);
             }
         }
         Ok(counts)
+    }
+
+    /// Replaces an error with the exit of a server, which is then its cause.
+    fn explain(&mut self, error: BenchError) -> BenchError {
+        let exit = SERVERS.into_iter().find_map(|name| self.nodes.launcher.reap(name));
+        exit.map_or(error, |reason| BenchError::Phase { phase: PHASE, reason })
     }
 
     /// Also returns the profiler of a native client.
@@ -365,19 +379,18 @@ fn overwrite(nodes: &Nodes, dataset: &Dataset) -> Result<(), BenchError> {
 }
 
 /// Names the profiles of the three nodes and the caller. With several partitions, only the nodes' sum means anything.
-fn by_role(
-    mut profiles: Vec<Profile>,
-    has_one_partition: bool,
-    interface: Interface,
-) -> Vec<(Role, Profile)> {
-    let caller = if interface == Interface::Http { Role::Router } else { Role::Client };
+fn by_role(mut profiles: Vec<Profile>, has_one_partition: bool, label: Label) -> Vec<(Role, Profile)> {
+    let caller = if label.interface == Interface::Http { Role::Router } else { Role::Client };
     let mut roles = Vec::from_iter(profiles.pop().map(|profile| (caller, profile)));
     roles.push((Role::Nodes, Profile::sum(&profiles, 1.0)));
     if has_one_partition {
         // The leader works most. Asking the nodes would add to their counts.
-        profiles.sort_indirect_by(|one, other| one.events.instructions.total_cmp(&other.events.instructions));
+        Profile::sort(&mut profiles);
         roles.extend(profiles.pop().map(|leader| (Role::Leader, leader)));
-        roles.push((Role::Follower, Profile::sum(&profiles, 0.5)));
+        // In a read, followers only answer some look-ups.
+        if !matches!(label.case.kind(), Kind::Get | Kind::Query | Kind::Scan) {
+            roles.push((Role::Follower, Profile::sum(&profiles, 0.5)));
+        }
     }
     roles
 }

@@ -1,7 +1,7 @@
 //! Runs a process under callgrind, and reads what it has executed since the last reading.
 
 use crate::error::{BenchError, InPhase};
-use evenkeel_model::cold::SortedMap;
+use evenkeel_model::cold::{IndirectSort, SortedMap};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::fs;
@@ -105,6 +105,11 @@ impl Profile {
         let mut sum = Profile::default();
         profiles.iter().for_each(|profile| sum.add(profile, factor));
         sum
+    }
+
+    /// Fewest instructions first.
+    pub fn sort(profiles: &mut [Profile]) {
+        profiles.sort_indirect_by(|one, other| one.events.instructions.total_cmp(&other.events.instructions));
     }
 
     pub fn add(&mut self, other: &Profile, factor: f64) {

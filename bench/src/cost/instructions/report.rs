@@ -47,13 +47,13 @@ pub struct Report {
     earlier: Option<Box<Report>>,
 }
 
-/// The median round of one role, per item. The highest round is left out.
+/// The lowest round of one role, per item. Periodic work only adds to a round.
 #[derive(Serialize, Deserialize)]
 struct Row {
     #[serde(flatten)]
     label: Label,
     role: Role,
-    /// The range of the rounds' instructions, as a share of the median. `None` for a single round.
+    /// How much higher the next round was, as a share. `None` for a single round.
     spread: Option<f64>,
     #[serde(flatten)]
     profile: Profile,
@@ -87,21 +87,13 @@ impl Report {
         Ok(Report { binary: binary.to_owned(), compiler, valgrind, instruction_rows: Vec::new(), earlier })
     }
 
+    /// The rounds are sorted by their instructions.
     pub fn add(&mut self, label: Label, rounds_by_role: SortedMap<Role, Vec<Profile>>) {
         for (role, mut rounds) in rounds_by_role {
-            rounds
-                .sort_indirect_by(|one, other| one.events.instructions.total_cmp(&other.events.instructions));
-            // Periodic work only adds to a round.
-            if rounds.len() > 1 {
-                rounds.pop();
-            }
-            let range = match &rounds[..] {
-                [least, .., most] => Some(most.events.instructions - least.events.instructions),
-                _ => None,
-            };
-            let mut profile = rounds.swap_remove(rounds.len() / 2);
+            let second_lowest = rounds.get(1).map(|round| round.events.instructions);
+            let mut profile = rounds.swap_remove(0);
             profile.functions.retain(|_, instructions| *instructions >= FUNCTION_INSTRUCTIONS_MIN);
-            let spread = range.map(|range| range / profile.events.instructions);
+            let spread = second_lowest.map(|instructions| instructions / profile.events.instructions - 1.0);
             self.instruction_rows.push(Row { label, role, spread, profile });
         }
     }
@@ -201,15 +193,12 @@ mod tests {
     }
 
     #[test]
-    fn the_median_round_is_compared_with_an_earlier_run() {
+    fn the_lowest_round_is_compared_with_an_earlier_run() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let earlier = report_of(&[&[("parse", 600.0), ("hash", 300.0), ("send", 100.0)]], None);
         fs::write(file.path(), serde_json::to_vec(&earlier).unwrap()).unwrap();
-        let median = [("parse", 600.0), ("send", 160.0), ("probe", 40.0)];
-        let report = report_of(
-            &[&[("parse", 816.0)], &median, &[("timer", 9000.0)], &[("parse", 792.0)]],
-            Some(file.path()),
-        );
+        let lowest = [("parse", 600.0), ("send", 160.0), ("probe", 40.0)];
+        let report = report_of(&[&lowest, &[("parse", 824.0)], &[("timer", 9000.0)]], Some(file.path()));
         let text = report.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(text.contains("rustc") && text.contains("cold-get http 1 leader 800 3.0 %"), "{text}");
         assert!(text.contains("-20.0 %") && text.ends_with("leader -300 hash +60 send +40 probe"), "{text}");

@@ -9,7 +9,7 @@ use std::process::Command;
 
 const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/slow_clock.so"));
 /// A higher factor would lengthen the startup, which waits for elections.
-const STARTUP_SLOWDOWN: u32 = 20;
+pub const STARTUP_SLOWDOWN: u32 = 10;
 /// At this factor, most rounds have no periodic work.
 pub const COUNTING_SLOWDOWN: u32 = 150;
 /// The change of rate is announced this early, so that no process sees its clock go back.
@@ -70,8 +70,8 @@ mod tests {
         };
         let now_ns = monotonic_ns();
         let clock = SlowClock::started_at(now_ns - 400 * HOUR_NS).unwrap();
-        assert_eq!(hours_behind(&clock), 400.0 - 20.0);
+        assert_eq!(hours_behind(&clock), 400.0 - 40.0);
         clock.begin_counting_at(now_ns - 300 * HOUR_NS).unwrap();
-        assert_eq!(hours_behind(&clock), (100.0 - 5.0) + (300.0 - 2.0));
+        assert_eq!(hours_behind(&clock), (100.0 - 10.0) + (300.0 - 2.0));
     }
 }
