@@ -100,7 +100,7 @@ pub enum Case {
     Transaction,
     /// A get with ten times the memory in data.
     ColdGet,
-    /// A put likewise, with its flushes and folds. Only at the highest --in-flight.
+    /// A put likewise, with its flushes and folds. Only with the first interface and the highest --in-flight.
     ColdPut,
 }
 
@@ -188,7 +188,9 @@ fn measure(arguments: &CostArguments, program: &Path, report: &mut Report) -> Re
         }
         let mut testbed = Testbed::start(arguments, program, is_cold)?;
         for &case in cases {
-            for &interface in chosen_or_all(interfaces) {
+            // A cold put takes long, and only the nodes' work differs from that of a put.
+            let interface_count = if case == Case::ColdPut { 1 } else { usize::MAX };
+            for &interface in chosen_or_all(interfaces).iter().take(interface_count) {
                 let is_measured = |in_flight: &&u32| case != Case::ColdPut || **in_flight == widest;
                 for &in_flight in arguments.in_flight.iter().filter(is_measured) {
                     let label = Label { case, interface, in_flight };
@@ -323,8 +325,7 @@ impl Testbed {
             dataset: self.dataset.clone(),
             kind: case.kind(),
             in_flight,
-            // Otherwise the second interface would find all its items in the runs.
-            first_request: (interface as u32) << 28,
+            first_request: 0,
         };
         match interface {
             Interface::Http => {

@@ -270,7 +270,9 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         Part::Size => vec![Call::new("cargo xtask size")],
         Part::Instructions => {
             let run = format!("{binary}-counts.json");
-            let count = Call::new("bench cost --instructions --json").arguments(&[&run]).under(&[binary]);
+            // Batches depend on the number of CPUs, and the accepted counts must hold on any machine.
+            let count = Call::new("bench cost --instructions --json").arguments(&[&run]);
+            let count = count.under(&["taskset", "--cpu-list", "0", binary]);
             [on_program(count), vec![Call::new("cargo xtask counts check").arguments(&[run])]].concat()
         }
         Part::Advisories => vec![Call::new("bash tools/xtask/advisories.sh")],
