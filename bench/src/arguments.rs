@@ -52,7 +52,8 @@ pub enum BenchCommand {
     /// Count allocations, bytes copied, system calls, clock reads, datagrams, WAL writes and CPU time per request.
     ///
     /// Starts three one-core nodes and routers as processes, with items of 1 KiB in memory. Idle work is subtracted, and
-    /// the client's work is not counted. Takes about a minute.
+    /// the client's work is not counted. Takes about a minute. --flushes and --instructions are other measurements,
+    /// and take longer.
     Cost(crate::cost::CostArguments),
     /// Compare one and three replicas with etcd, Redis and PostgreSQL, and measure failover time.
     Replicated(ReplicatedArguments),

@@ -43,7 +43,7 @@ pub struct CostArguments {
     /// Requests to measure, separated by commas [default: all].
     #[arg(long, value_name = "NAMES", value_delimiter = ',', ignore_case = true)]
     rows: Vec<Request>,
-    /// Numbers of requests in flight, separated by commas [default with --instructions: 1,32].
+    /// Numbers of requests in flight, separated by commas. With --instructions, the default is 1,32 and the limit 256.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_value = "1,64")]
     #[arg(default_values_if("instructions", "true", ["1", "32"]))]
     #[arg(value_parser = value_parser!(u32).range(1..=1024))]

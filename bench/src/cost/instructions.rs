@@ -5,6 +5,7 @@
 //! lowest round has none.
 
 mod callgrind;
+mod interruption;
 mod report;
 mod slow_clock;
 mod waves;
@@ -28,12 +29,13 @@ use evenkeel_load::{Dataset, Kind};
 use evenkeel_model::KeyType;
 use evenkeel_model::catalogue::Throughput;
 use evenkeel_model::cold::SortedMap;
-use report::{Label, Report, Role};
+use interruption::Interruption;
+use report::{Label, Report, Role, Setup};
 use serde::{Deserialize, Serialize};
 use slow_clock::{COUNTING_SLOWDOWN, STARTUP_SLOWDOWN, SlowClock};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread::sleep;
+use std::thread::{available_parallelism, sleep};
 use std::time::{Duration, Instant};
 use waves::{Destination, GROUP_ITEMS, Generator, Load};
 
@@ -69,12 +71,12 @@ const ROUTER_SETTINGS: &str = "admission.throttle = false\nhttp.slow_request_mil
 pub struct InstructionArguments {
     /// Instead, count instructions and simulated cache misses per item. Needs valgrind.
     #[arg(long)]
-    #[arg(conflicts_with_all = ["rows", "only", "closed_loop", "cold", "against", "rounds", "seconds", "quick", "flushes"])]
+    #[arg(conflicts_with_all = ["rows", "only", "closed_loop", "cold", "against", "rounds", "seconds", "quick", "FlushArguments"])]
     pub(super) instructions: bool,
-    /// Operations to count, separated by commas [default: all].
+    /// Cases to count, separated by commas [default: all].
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "instructions")]
     cases: Vec<Case>,
-    /// The ways to send them, separated by commas [default: both].
+    /// Interfaces to use, separated by commas [default: both].
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "instructions")]
     interfaces: Vec<Interface>,
     /// The JSON of an earlier run. Prints the ratios to it, and the functions that have changed most.
@@ -87,6 +89,7 @@ pub struct InstructionArguments {
 pub enum Case {
     /// A consistent read.
     Get,
+    /// An unconditional write.
     Put,
     /// A conditional update of one attribute.
     Update,
@@ -147,7 +150,7 @@ impl Case {
 }
 
 /// Three nodes and a router under callgrind, with a loaded table.
-struct Testbed {
+struct Testbed<'a> {
     /// The nodes in the order of their ids, and then the router.
     profilers: Vec<Profiler>,
     has_one_partition: bool,
@@ -156,6 +159,7 @@ struct Testbed {
     router_url: String,
     access_key: AccessKey,
     clock: SlowClock,
+    interruption: &'a Interruption,
     /// Last, because it owns the directory.
     nodes: Nodes,
 }
@@ -170,15 +174,28 @@ pub(super) fn run(arguments: &CostArguments, program: &Path) -> Result<(), Bench
         let reason = format!("with --instructions, the limit is {IN_FLIGHT_MAX}");
         return Err(BenchError::Argument { flag: "--in-flight", reason });
     }
-    let mut report = Report::new(program, callgrind::version()?, arguments.instructions.since.as_deref())?;
-    let outcome = measure(arguments, program, &mut report);
+    let setup = Setup {
+        cpus: available_parallelism().phase(PHASE)?.get(),
+        partitions: arguments.partitions.unwrap_or(1),
+        is_encrypted: arguments.encrypt,
+    };
+    let since = arguments.instructions.since.as_deref();
+    let mut report = Report::new(program, callgrind::version()?, setup, since)?;
+    let interruption = Interruption::watch()?;
+    let outcome = measure(arguments, program, &interruption, &mut report);
     if !report.is_empty() {
         arguments.print(&report)?;
     }
-    outcome
+    // Ctrl-C also ends the load generator, whose failure is then no news.
+    interruption.check().and(outcome)
 }
 
-fn measure(arguments: &CostArguments, program: &Path, report: &mut Report) -> Result<(), BenchError> {
+fn measure(
+    arguments: &CostArguments,
+    program: &Path,
+    interruption: &Interruption,
+    report: &mut Report,
+) -> Result<(), BenchError> {
     let InstructionArguments { cases, interfaces, .. } = &arguments.instructions;
     let widest = arguments.in_flight.iter().copied().max().unwrap_or(1);
     for is_cold in [false, true] {
@@ -186,7 +203,7 @@ fn measure(arguments: &CostArguments, program: &Path, report: &mut Report) -> Re
         if cases.is_empty() {
             continue;
         }
-        let mut testbed = Testbed::start(arguments, program, is_cold)?;
+        let mut testbed = Testbed::start(arguments, program, is_cold, interruption)?;
         for &case in cases {
             // A cold put takes long, and only the nodes' work differs from that of a put.
             let interface_count = if case == Case::ColdPut { 1 } else { usize::MAX };
@@ -204,8 +221,13 @@ fn measure(arguments: &CostArguments, program: &Path, report: &mut Report) -> Re
     Ok(())
 }
 
-impl Testbed {
-    fn start(arguments: &CostArguments, program: &Path, is_cold: bool) -> Result<Testbed, BenchError> {
+impl<'a> Testbed<'a> {
+    fn start(
+        arguments: &CostArguments,
+        program: &Path,
+        is_cold: bool,
+        interruption: &'a Interruption,
+    ) -> Result<Testbed<'a>, BenchError> {
         let directory = temporary_directory(arguments.data.parent.as_deref())?;
         eprintln!("starting {} in {}", program.display(), directory.path().display());
         let (memory, item_count) =
@@ -224,6 +246,7 @@ impl Testbed {
         let access_key = create_user(&nodes, &config)?;
         let has_one_partition = partition_count(&config, &dataset.table)? == 1;
 
+        interruption.check()?;
         let (directory, clock) = (nodes.path(""), SlowClock::start().phase(PHASE)?);
         block_on(nodes.restart(program, &|name| {
             let mut command = clock.apply(callgrind::command(program, &directory.join(name)));
@@ -243,6 +266,7 @@ impl Testbed {
             router_url,
             access_key,
             clock,
+            interruption,
             nodes,
         };
         // On the slower clock, this would take minutes.
@@ -256,11 +280,11 @@ impl Testbed {
         let in_flight = if self.has_one_partition { 1 } else { IN_FLIGHT_MAX };
         let (mut reader, _) =
             self.start_generator(Label { case: Case::Get, interface: Interface::Http, in_flight })?;
-        reader.run(1)?;
+        self.interruption.send(&mut reader, 1)?;
         let deadline = Instant::now() + duration;
         while Instant::now() < deadline {
             sleep(POLL_INTERVAL);
-            reader.run(1)?;
+            self.interruption.send(&mut reader, 1)?;
         }
         Ok(())
     }
@@ -281,7 +305,7 @@ impl Testbed {
         };
         let (mut generator, mut client) = self.start_generator(label)?;
         // Buffers, caches and the path's MTU settle, and callgrind translates the code.
-        generator.run(round_waves)?;
+        self.interruption.send(&mut generator, round_waves)?;
 
         let (nodes, [router]) = self.profilers.split_at_mut(3) else { unreachable!("there is one router") };
         let mut profilers = Vec::from_iter(nodes.iter_mut().chain([client.as_mut().unwrap_or(router)]));
@@ -290,7 +314,7 @@ impl Testbed {
         let per_item = 1.0 / f64::from(waves * wave_items);
         let mut rounds_by_process = vec![Vec::new(); profilers.len()];
         for _ in 0..rounds {
-            generator.run(waves)?;
+            self.interruption.send(&mut generator, waves)?;
             sleep(DRAIN);
             for (rounds, total) in rounds_by_process.iter_mut().zip(callgrind::dump(&mut profilers)?) {
                 rounds.push(Profile::sum(&[total], per_item));

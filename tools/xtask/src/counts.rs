@@ -16,6 +16,8 @@ const SPREAD_MIN: f64 = 0.005;
 /// How much two runs may differ with one request in flight, and in waves.
 const SINGLE_DIFFERENCE_MAX: f64 = 0.01;
 const WAVE_DIFFERENCE_MAX: f64 = 0.03;
+/// The instructions of ciphers and copies vary more. This margin catches a further pass of a cipher over each item.
+const BULK_MARGIN: f64 = 0.2;
 
 #[derive(clap::Subcommand)]
 pub enum Command {
@@ -29,7 +31,15 @@ pub enum Command {
 struct Counts {
     compiler: String,
     valgrind: String,
+    setup: Setup,
     instruction_rows: Vec<Row>,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+struct Setup {
+    cpus: usize,
+    partitions: u64,
+    is_encrypted: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -58,6 +68,7 @@ pub fn run(workspace: &Workspace, command: &Command) -> Result<(), Failure> {
         Command::Check { run } => Counts::read(&accepted)?.check(&Counts::read(run)?),
         Command::Accept { first, second } => {
             let counts = Counts::read(first)?.merge(&Counts::read(second)?)?;
+            counts.print_changes(&Counts::read(&accepted)?)?;
             fs::write(&accepted, counts.to_json()).map_err(Failure::file(accepted))
         }
     }
@@ -76,7 +87,21 @@ impl Counts {
         json.replace(r#"{"case""#, "\n{\"case\"") + "\n"
     }
 
-    /// Pairs each row with that of `other`.
+    fn row(&self, label: &Label) -> Option<&Row> {
+        self.instruction_rows.iter().find(|row| row.label == *label)
+    }
+
+    /// Shows what accepting these counts would change. Fails if they lack a row that is checked today.
+    fn print_changes(&self, accepted: &Counts) -> Result<(), Failure> {
+        for former in &accepted.instruction_rows {
+            let lacking = || Failure::not_run("counts accept", format!("the runs lack {}", former.label));
+            let row = self.row(&former.label).ok_or_else(lacking)?;
+            println!("{:+6.1} %  {}", 100.0 * (row.instructions / former.instructions - 1.0), row.label);
+        }
+        Ok(())
+    }
+
+    /// Pairs each row with that of `other`. Both must have the same rows.
     fn pairs<'a>(&'a self, other: &'a Counts) -> Result<Vec<(&'a Row, &'a Row)>, Failure> {
         const WHAT: &str = "the comparison of counts";
         if self.compiler != other.compiler {
@@ -86,9 +111,18 @@ impl Counts {
             );
             return Err(Failure::not_run(WHAT, reason));
         }
-        let pair = |row: &'a Row| match other.instruction_rows.iter().find(|other| other.label == row.label) {
+        if self.setup != other.setup {
+            return Err(Failure::not_run(
+                WHAT,
+                format!("they are of {:?} and of {:?}", self.setup, other.setup),
+            ));
+        }
+        if let Some(row) = other.instruction_rows.iter().find(|row| self.row(&row.label).is_none()) {
+            return Err(Failure::not_run(WHAT, format!("only one side has {}", row.label)));
+        }
+        let pair = |row: &'a Row| match other.row(&row.label) {
             Some(other) => Ok((row, other)),
-            None => Err(Failure::not_run(WHAT, format!("the run lacks {}", row.label))),
+            None => Err(Failure::not_run(WHAT, format!("only one side has {}", row.label))),
         };
         self.instruction_rows.iter().map(pair).collect()
     }
@@ -102,6 +136,12 @@ impl Counts {
                 println!(
                     "{}: {:.0} instructions, and the limit is {limit:.0}",
                     counted.label, counted.instructions
+                );
+                failed += 1;
+            } else if counted.bulk_instructions > accepted.bulk_instructions * (1.0 + BULK_MARGIN) {
+                println!(
+                    "{}: {:.0} instructions of ciphers and copies, and {} are accepted",
+                    counted.label, counted.bulk_instructions, accepted.bulk_instructions
                 );
                 failed += 1;
             }
@@ -125,8 +165,9 @@ impl Counts {
                 println!("{}: the runs differ by {:.1} %", first.label, 100.0 * difference);
                 disagreements += 1;
             }
+            // One noisy round must not widen the limit for good.
             let spreads = [first.spread, second.spread, Some(difference)];
-            let spread = spreads.into_iter().flatten().fold(SPREAD_MIN, f64::max);
+            let spread = spreads.into_iter().flatten().fold(SPREAD_MIN, f64::max).min(difference_max);
             let mean = |count: fn(&Row) -> f64| f64::midpoint(count(first), count(second)).round();
             instruction_rows.push(Row {
                 label: first.label.clone(),
@@ -140,7 +181,12 @@ impl Counts {
         if disagreements > 0 {
             return Err(Failure::Violations { check: "agreement of the runs", count: disagreements });
         }
-        Ok(Counts { compiler: self.compiler.clone(), valgrind: self.valgrind.clone(), instruction_rows })
+        Ok(Counts {
+            compiler: self.compiler.clone(),
+            valgrind: self.valgrind.clone(),
+            setup: self.setup,
+            instruction_rows,
+        })
     }
 }
 
@@ -160,7 +206,8 @@ mod tests {
             "instructions": instructions, "bulk_instructions": 9, "first_level_misses": 8, "last_level_misses": 7,
             "functions": {"serve": 5}
         });
-        let run = serde_json::json!({"compiler": "1.95", "valgrind": "3.19", "instruction_rows": [row]});
+        let setup = Setup { cpus: 1, partitions: 1, is_encrypted: false };
+        let run = serde_json::json!({"compiler": "1.95", "valgrind": "3.19", "setup": setup, "instruction_rows": [row]});
         serde_json::from_value(run).unwrap()
     }
 
@@ -171,6 +218,9 @@ mod tests {
         assert!(accepted.check(&run_of(32, 500.0)).is_ok());
         assert!(accepted.check(&run_of(32, 1039.0)).is_ok());
         assert!(matches!(accepted.check(&run_of(32, 1041.0)), Err(Failure::Violations { count: 1, .. })));
+        let mut copying = run_of(32, 1000.0);
+        copying.instruction_rows[0].bulk_instructions *= 1.3;
+        assert!(accepted.check(&copying).is_err());
     }
 
     #[test]
@@ -181,10 +231,13 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_row_or_another_compiler_does_not_pass() {
+    fn a_missing_row_or_another_compiler_or_setup_does_not_pass() {
         let accepted = run_of(32, 1000.0);
         let other_compiler = Counts { compiler: "1.96".to_owned(), ..run_of(32, 1000.0) };
-        for run in [run_of(64, 1000.0), other_compiler] {
+        let other_setup = Counts { setup: Setup { cpus: 2, ..accepted.setup }, ..run_of(32, 1000.0) };
+        let empty = Counts { instruction_rows: Vec::new(), ..run_of(32, 1000.0) };
+        assert!(empty.check(&accepted).is_err() && empty.print_changes(&accepted).is_err());
+        for run in [run_of(64, 1000.0), other_compiler, other_setup, empty] {
             assert!(matches!(accepted.check(&run), Err(Failure::NotRun { .. })));
         }
     }

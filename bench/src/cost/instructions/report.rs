@@ -35,6 +35,14 @@ pub enum Role {
     Nodes,
 }
 
+/// What changes the counts, apart from the binary.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setup {
+    pub cpus: usize,
+    pub partitions: u64,
+    pub is_encrypted: bool,
+}
+
 #[derive(Serialize, Deserialize)]
 pub struct Report {
     #[serde(default)]
@@ -42,6 +50,7 @@ pub struct Report {
     /// Counts are comparable only with the same compiler and profile.
     compiler: Option<String>,
     valgrind: String,
+    setup: Setup,
     instruction_rows: Vec<Row>,
     #[serde(skip)]
     earlier: Option<Box<Report>>,
@@ -76,7 +85,12 @@ fn compiler(executable: &[u8]) -> Option<String> {
 
 impl Report {
     /// An empty report, to be compared with the one in the file `since`.
-    pub fn new(binary: &Path, valgrind: String, since: Option<&Path>) -> Result<Report, BenchError> {
+    pub fn new(
+        binary: &Path,
+        valgrind: String,
+        setup: Setup,
+        since: Option<&Path>,
+    ) -> Result<Report, BenchError> {
         let parse = |path: &Path| {
             let unfit =
                 |error| format!("{} is not the JSON of `bench cost --instructions`: {error}", path.display());
@@ -84,7 +98,14 @@ impl Report {
         };
         let earlier = since.map(parse).transpose()?;
         let compiler = compiler(&read(binary)?);
-        Ok(Report { binary: binary.to_owned(), compiler, valgrind, instruction_rows: Vec::new(), earlier })
+        Ok(Report {
+            binary: binary.to_owned(),
+            compiler,
+            valgrind,
+            setup,
+            instruction_rows: Vec::new(),
+            earlier,
+        })
     }
 
     /// The rounds are sorted by their instructions.
@@ -131,10 +152,17 @@ impl fmt::Display for Label {
     }
 }
 
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let disks = if self.is_encrypted { "encrypted" } else { "not encrypted" };
+        write!(f, "CPUs {}, partitions {}, {disks}", self.cpus, self.partitions)
+    }
+}
+
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let compiler = self.compiler.as_deref().unwrap_or("an unknown compiler");
-        writeln!(f, "per item, without the kernel: {}, {compiler}", self.binary.display())?;
+        writeln!(f, "per item, without the kernel: {}, {compiler}, {}", self.binary.display(), self.setup)?;
         let change_heading = if self.earlier.is_some() { "    change" } else { "" };
         writeln!(
             f,
@@ -157,8 +185,18 @@ impl fmt::Display for Report {
         if earlier.compiler != self.compiler {
             writeln!(f, "\nThe earlier run had another compiler, which changes the counts too.")?;
         }
+        if earlier.setup != self.setup {
+            writeln!(
+                f,
+                "\nThe earlier run had another setup, which changes the counts too: {}.",
+                earlier.setup
+            )?;
+        }
         for row in &self.instruction_rows {
-            let Some(earlier) = self.earlier_row(row) else { continue };
+            let Some(earlier) = self.earlier_row(row) else {
+                writeln!(f, "\nThe earlier run has no count for {}, {}.", row.label, row.role_name())?;
+                continue;
+            };
             // The accepted counts have only totals.
             if earlier.profile.functions.is_empty() {
                 continue;
@@ -186,7 +224,8 @@ mod tests {
             },
             functions: functions.iter().map(|&(name, count)| (name.to_owned(), count)).collect(),
         };
-        let mut report = Report::new(&std::env::current_exe().unwrap(), String::new(), since).unwrap();
+        let mut report =
+            Report::new(&std::env::current_exe().unwrap(), String::new(), Setup::default(), since).unwrap();
         let label = Label { case: Case::ColdGet, interface: Interface::Http, in_flight: 1 };
         report.add(label, [(Role::Leader, rounds.iter().map(round).collect())].into());
         report
@@ -203,8 +242,15 @@ mod tests {
         assert!(text.contains("rustc") && text.contains("cold-get http 1 leader 800 3.0 %"), "{text}");
         assert!(text.contains("-20.0 %") && text.ends_with("leader -300 hash +60 send +40 probe"), "{text}");
 
+        let mut other = report_of(&[&lowest], Some(file.path()));
+        other.setup.partitions = 3;
+        other.instruction_rows[0].label.in_flight = 32;
+        let text = other.to_string();
+        assert!(text.contains("another setup") && text.contains("no count for cold-get, http, 32"), "{text}");
+
         fs::write(file.path(), "{}").unwrap();
-        let error = Report::new(file.path(), String::new(), Some(file.path())).err().unwrap();
+        let error =
+            Report::new(file.path(), String::new(), Setup::default(), Some(file.path())).err().unwrap();
         assert!(error.to_string().contains("is not the JSON of"), "{error}");
     }
 }
